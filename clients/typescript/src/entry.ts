@@ -25,5 +25,6 @@ export const {
   InvalidError,
   JobFailedError,
   NotFoundError,
+  PublishManyError,
   UnavailableError,
 } = shared(BUILD_ID, own);

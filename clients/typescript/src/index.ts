@@ -33,8 +33,10 @@ export type { SimulateOptions, SimulationResult } from "./simulation/search.js";
 export type { ServiceOptions } from "./simulation/service.js";
 export type { Simulation } from "./simulation/simulation.js";
 export type { AppWorker } from "./tasks/app-worker.js";
+export type { BatchEvent } from "./tasks/batch-call.js";
 export type { Ended, EndedChild, EndedWithChildren, EndedWithStarts } from "./tasks/hooks.js";
 export type { Outbox } from "./tasks/outbox.js";
+export { PublishManyError } from "./tasks/publish-many.js";
 export type { AppOptions } from "./tasks/registry.js";
 export type { Settled } from "./tasks/settled.js";
 export type {
@@ -48,6 +50,8 @@ export type {
   TaskScheduleOptions,
 } from "./tasks/task.js";
 export type {
+  BatchHandler,
+  BatchSubscriberOptions,
   DeadEvent,
   EventHandler,
   Subscriber,

@@ -8,6 +8,7 @@ import {
   applyEvent,
   MortarMQError,
   type AppWorker,
+  type BatchEvent,
   type EndedWithStarts,
   type Job,
   type JobHandle,
@@ -87,7 +88,7 @@ class World implements Surroundings {
   #app!: App;
   readonly #topicName = `${this.#prefix}events`;
   #topic: Topic<Order> | undefined;
-  readonly #subscribers = new Map<string, Subscriber<Order>>();
+  readonly #subscribers = new Map<string, Omit<Subscriber<Order>, "handle">>();
   readonly #main: Queue;
   readonly #fake: Recorder | undefined;
   #worker: AppWorker | undefined;
@@ -134,6 +135,8 @@ class World implements Surroundings {
         return this.#subscribe(e);
       case "emit":
         return this.#useTopic().publish(e.subject, this.options(e.options));
+      case "emit_many":
+        return assert.equal(await this.#useTopic().publishMany(e.subject), e.value);
       case "emit_raw":
         return broker.client().queue(this.#topicName).publish(e.subject, e.options);
       case "other_app": {
@@ -402,12 +405,19 @@ class World implements Surroundings {
     const { subject: name, kinds } = e;
     const narrower = kinds.length > 0 && { schema: schemaOf(kinds) };
     const own = { start: "earliest", ...this.options(e.options), ...narrower } as const;
-    const subscriber = this.#useTopic().subscriber(name, own, (event: Order, job) => {
-      const n = event?.id ?? 0;
+    const runScript = (value: Order, job: Job, event?: BatchEvent<Order>) => {
+      const n = value?.id ?? 0;
       const run = (this.#runs.get(`${name} ${n}`) ?? 0) + 1;
       this.#runs.set(`${name} ${n}`, run);
-      return new Run(this, job, { n, run, event_id: job.eventId }).script(e.do);
-    });
+      return new Run(this, job, { n, run, event_id: event?.id ?? job.eventId }, event).script(e.do);
+    };
+    const runBatch = async (events: BatchEvent<Order>[], job: unknown) => {
+      if (!e.quiet) this.effects.push(`call ${events.map(({ value }) => value?.id).join(" ")}`);
+      for (const event of events) await runScript(event.value, job as Job, event);
+    };
+    const subscriber = e.batch
+      ? this.#useTopic().batchSubscriber(name, own, runBatch)
+      : this.#useTopic().subscriber(name, own, runScript);
     this.#subscribers.set(name, subscriber);
     if (!this.#fake && !e.without_sync) await this.#app.sync();
   }

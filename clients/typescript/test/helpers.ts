@@ -43,9 +43,15 @@ export function work(t: TestContext, queue: Queue, handler: Handler, options: Wo
 }
 
 /** Runs a program in which `queue` is the given one. */
-export function script(t: TestContext, queue: Queue, code: string, url = broker.url) {
+export function script(
+  t: TestContext,
+  queue: Queue,
+  code: string,
+  url = broker.url,
+  flags: string[] = [],
+) {
   const program = `import { Client } from "mortarmq"; const queue = new Client().queue("${queue.name}"); ${code}`;
-  const child = spawn(process.execPath, ["--input-type=module", "-e", program], {
+  const child = spawn(process.execPath, [...flags, "--input-type=module", "-e", program], {
     env: { MORTARMQ_URL: url },
   });
   const run = {

@@ -76,7 +76,8 @@ function ownerOf(queue: string, hasCallbacks: boolean): Owner {
       // Its retry must not run beside them. If they go on, the supervisor sees a job that does not
       // stop, and ends this process with them.
       if (job?.hasTimedOut && outcome.nack && !outcome.nack.reject) await job.subprocesses.ended();
-      if (hasCallbacks) unsettled.set(outcome.receipt, attempts.get(outcome.receipt)!);
+      const attempt = attempts.get(outcome.receipt)!;
+      if (hasCallbacks && !attempt.delivery.events) unsettled.set(outcome.receipt, attempt);
       attempts.delete(outcome.receipt);
       unstarted.delete(outcome.receipt);
       if (outcomes.push(outcome) === 1) setImmediate(sendStatus);

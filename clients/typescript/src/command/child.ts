@@ -222,11 +222,13 @@ export class Child {
     } else if (report.kind === "status") {
       this.#heardAt = this.age;
       for (const outcome of report.outcomes) {
-        const owner = this.jobs.get(outcome.receipt)?.attempt.owner;
-        if (!owner) continue;
+        const attempt = this.jobs.get(outcome.receipt)?.attempt;
+        if (!attempt) continue;
+        const { owner, delivery } = attempt;
         this.jobs.delete(outcome.receipt);
         this.#jobsByQueue.set(owner.queue, this.jobsOf(owner.queue) - 1);
-        if (this.#hasCallbacks) this.callbacks.set(outcome.receipt, undefined);
+        // The callbacks for the events of a batch may run in any process.
+        if (this.#hasCallbacks && !delivery.events) this.callbacks.set(outcome.receipt, undefined);
         owner.finish(outcome);
       }
       for (const receipt of report.unstarted) {

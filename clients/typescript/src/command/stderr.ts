@@ -19,6 +19,10 @@ class Stderr {
     this.written = this.written.then(() => this.#write(Buffer.from(`${message}\n`)));
   }
 
+  info(message: string): void {
+    this.warn(message);
+  }
+
   async #write(line: Buffer): Promise<void> {
     for (let offset = 0; offset < line.length;) {
       try {

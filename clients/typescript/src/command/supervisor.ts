@@ -1,7 +1,7 @@
 import { performance } from "node:perf_hooks";
 import { clearInterval, setInterval } from "node:timers";
 import { setTimeout as sleep } from "node:timers/promises";
-import { isLastAttempt, labelOf } from "../common/delivery.js";
+import { isLastAttempt, labelOf, type Delivery } from "../common/delivery.js";
 import { invalid } from "../common/errors.js";
 import { Log } from "../common/log.js";
 import { FailureKinds } from "../tasks/telemetry.js";
@@ -31,7 +31,8 @@ export interface Plan {
 const solitariesMax = 4;
 // Suspects wait this long for a busy solitary process, before a further one starts.
 const solitaryWaitMillis = 2000;
-const culpritsMax = 1000;
+/** The largest batch fits twice. */
+const culpritsMax = 2048;
 const failedStartsMax = 3;
 const blockedMillis = 30_000;
 
@@ -97,9 +98,14 @@ export class Supervisor implements Executor, ChildEvents {
   start(attempts: Attempt[]): void {
     this.started += attempts.length;
     for (const attempt of attempts) {
-      (this.#culprits.has(attempt.delivery.job) ? this.#suspects : this.#waiting).push(attempt);
+      (this.#hasCulprit(attempt.delivery) ? this.#suspects : this.#waiting).push(attempt);
     }
     this.#adjust();
+  }
+
+  #hasCulprit(delivery: Delivery): boolean {
+    if (this.#culprits.size === 0) return false;
+    return (delivery.events ?? [delivery]).some(({ job }) => this.#culprits.has(job));
   }
 
   abort({ delivery: { receipt } }: Attempt, code: AbortCode, message: string): void {
@@ -240,7 +246,8 @@ export class Supervisor implements Executor, ChildEvents {
     if (this.#failureKinds.admits(task, text) || isLast) {
       this.#failures.push({ kind: "failure", job: { id, task, queue: owner.queue }, text, isLast });
     }
-    if (this.#culprits.add(id).size > culpritsMax) {
+    for (const { job } of delivery.events ?? [delivery]) {
+      if (this.#culprits.add(job).size <= culpritsMax) continue;
       this.#culprits.delete(this.#culprits.values().next().value!);
     }
     owner.finish({ ...outcome, nack: { ...outcome.nack, step_began: steps && true } });

@@ -41,6 +41,34 @@ export interface Delivery extends WireContent {
   group?: string;
   /** The worker of a subscriber adds it, and sets `task` to the subscriber's name. */
   topic?: string;
+  /**
+   * The library makes one delivery of all these events of a batch subscriber. It has the receipt of
+   * the batch's first event, and no value, key or headers.
+   */
+  events?: Delivery[];
+  /** Of a batch: no further event was ready. */
+  isDrained?: boolean;
+}
+
+/** Returns one delivery that stands for these events. */
+export function bundle(events: Delivery[]): Delivery {
+  const { receipt, job, attempt, failures, max_attempts, time, lease_ms, keeps_place, version } =
+    events[0]!;
+  return {
+    receipt,
+    job,
+    attempt,
+    failures,
+    // Only a call with a single event can use up its last attempt.
+    max_attempts: events.length === 1 ? max_attempts : 0,
+    time,
+    lease_ms,
+    keeps_place,
+    version,
+    key: "",
+    value: "null",
+    events,
+  };
 }
 
 export interface Attempts {
@@ -73,6 +101,8 @@ export function needDefaultGroup({ group }: Delivery, call: string): void {
   );
 }
 
-/** Names a job in the log. */
-export const labelOf = ({ job, task }: Pick<Delivery, "job" | "task">): string =>
-  task ? `job ${job} of ${task}` : `job ${job}`;
+/** Names a job or a batch in the log. */
+export function labelOf({ job, task, events }: Pick<Delivery, "job" | "task" | "events">): string {
+  const subject = events && events.length > 1 ? `a batch of ${events.length} events` : `job ${job}`;
+  return task ? `${subject} of ${task}` : subject;
+}

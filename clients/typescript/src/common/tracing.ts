@@ -1,6 +1,7 @@
 // Makes spans with OpenTelemetry or else with Sentry, if the program has started one of them.
 import type {
   ContextManager,
+  Span,
   TextMapGetter,
   TextMapPropagator,
   TextMapSetter,
@@ -11,14 +12,17 @@ import { isError } from "./log.js";
 import { findSentry, findSentryCore, type Attributed } from "./sentry.js";
 
 type Headers = Record<string, string>;
+export type Attributes = Record<string, string | number>;
 
 interface SpanPlan {
   kind: keyof typeof kinds;
   /** The name of a queue or a step. */
   subject: string;
-  attributes: Record<string, string>;
+  attributes: Attributes;
   /** Those of the job that is sent or processed. They carry the trace. */
   headers?: Headers;
+  /** The headers of a batch's events. The span links to the trace of each. */
+  links?: Headers[];
   startTime?: Date;
 }
 
@@ -47,6 +51,7 @@ const headerAccess: TextMapGetter<Headers> & TextMapSetter<Headers> = {
 };
 // All copies of the API share this global, so reading it needs no dependency.
 const openTelemetryKey = Symbol.for("opentelemetry.js.api.1");
+const spanKey = Symbol.for("OpenTelemetry Context Key SPAN");
 const globals = globalThis as { [openTelemetryKey]?: OpenTelemetry };
 
 export function findTracer(): Tracer | undefined {
@@ -60,7 +65,8 @@ export async function flushSpans(): Promise<void> {
   await globals[openTelemetryKey]?.trace?.getDelegate?.().forceFlush?.();
 }
 
-const withOpenTelemetry: Tracer = ({ kind, subject, attributes, headers = {}, startTime }, run) => {
+const withOpenTelemetry: Tracer = (plan, run) => {
+  const { kind, subject, attributes, headers = {}, startTime } = plan;
   const { trace, context, propagation } = globals[openTelemetryKey]!;
   const active = context.active();
   // In a publish, a caller's own traceparent names the parent.
@@ -68,7 +74,12 @@ const withOpenTelemetry: Tracer = ({ kind, subject, attributes, headers = {}, st
   const parent = (mayHaveParent && propagation?.extract(active, headers, headerAccess)) || active;
   // A job without a trace does not belong to the span in which the worker was started.
   const root = kind === "process" && parent === active;
-  const options = { kind: kinds[kind].spanKind, attributes, root, startTime };
+  const links = plan.links?.flatMap((each) => {
+    const extracted = propagation?.extract(active.deleteValue(spanKey), each, headerAccess);
+    const span = extracted?.getValue(spanKey) as Span | undefined;
+    return span ? [{ context: span.spanContext() }] : [];
+  });
+  const options = { kind: kinds[kind].spanKind, attributes, root, startTime, links };
   const tracer = trace.getTracer("mortarmq");
   return tracer.startActiveSpan(`${kind} ${subject}`, options, parent, async (span) => {
     try {
@@ -85,12 +96,23 @@ const withOpenTelemetry: Tracer = ({ kind, subject, attributes, headers = {}, st
   });
 };
 
-const withSentry: Tracer = ({ kind, subject, attributes, headers = {}, startTime }, run) => {
+/** Returns the span that Sentry's header names. */
+function sentrySpanOf(headers: Headers) {
+  const [, traceId, spanId, sampled] =
+    /^([\da-f]{32})-([\da-f]{16})(-1)?/.exec(headers[sentryHeader] ?? "") ?? [];
+  return traceId ? { traceId, spanId, traceFlags: sampled ? 1 : 0 } : undefined;
+}
+
+const withSentry: Tracer = (plan, run) => {
+  const { kind, subject, attributes, headers = {}, startTime } = plan;
+  const links = plan.links
+    ?.flatMap((each) => sentrySpanOf(each) ?? [])
+    .map((context) => ({ context }));
   const core = findSentryCore()!;
-  const options = { name: `${kind} ${subject}`, op: kinds[kind].op, attributes, startTime };
+  const options = { name: `${kind} ${subject}`, op: kinds[kind].op, attributes, startTime, links };
   if (kind === "process") {
     // Sentry lists durations and errors by this name.
-    options.name = attributes["mortarmq.task"]!;
+    options.name = String(attributes["mortarmq.task"]);
     const trace = { sentryTrace: headers[sentryHeader], baggage: headers.baggage };
     return core.continueTrace(trace, () => core.startSpan(options, run));
   }
@@ -109,9 +131,9 @@ const withBundledSentry: Tracer = ({ kind, headers = {} }, run) => {
   const scope = findSentry()!.getCurrentScope();
   const own = scope.getPropagationContext();
   if (kind === "send") headers[sentryHeader] ??= `${own.traceId}-${randomBytes(8).toString("hex")}`;
-  const parent = /^([\da-f]{32})-([\da-f]{16})/.exec(headers[sentryHeader] ?? "");
+  const parent = sentrySpanOf(headers);
   if (kind === "process" && parent) {
-    scope.setPropagationContext({ ...own, traceId: parent[1]!, parentSpanId: parent[2] });
+    scope.setPropagationContext({ ...own, traceId: parent.traceId, parentSpanId: parent.spanId });
   }
   return run();
 };

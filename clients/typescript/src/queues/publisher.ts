@@ -78,6 +78,9 @@ function countAnswer(): void {
 /** A computed delay, such as `due - Date.now()`, may be negative. */
 export const isPast = (delay: unknown): boolean => typeof delay === "number" && delay < 0;
 
+/** Is called when a publish has its place in the order. `stored` settles with the broker's answer. */
+export type OnQueued = (chars: number, stored: Promise<unknown>) => void;
+
 /** Returns a job as an item of a batch. */
 export function toItem(value: unknown, options: PublishOptions): Record<string, unknown> {
   const { delay, at, name, replace, id, traceparent } = options;
@@ -120,7 +123,11 @@ export class Publisher {
   }
 
   /** Takes over an item of toItem. Its timeout begins at `since`. */
-  publish(item: Record<string, unknown>, since = performance.now()): Promise<Stored> {
+  publish(
+    item: Record<string, unknown>,
+    onQueued?: OnQueued,
+    since = performance.now(),
+  ): Promise<Stored> {
     const { delay_ms: delay, at, name, id } = item;
     const number = this.#count++;
     // Either makes a retry safe. A retry_id needs no quota, but is kept for only 2 minutes.
@@ -131,7 +138,7 @@ export class Publisher {
       field === "id" || delay !== undefined || at !== undefined || name !== undefined;
 
     if (unanswered++ === 0) process.on("exit", warnAtExit);
-    return new Promise((resolve, reject) => {
+    const answer = new Promise<Stored>((resolve, reject) => {
       this.#waiting.push({
         line,
         number,
@@ -149,6 +156,8 @@ export class Publisher {
       });
       this.#start();
     });
+    onQueued?.(line.length, answer);
+    return answer;
   }
 
   #start(): void {

@@ -15,13 +15,15 @@ import {
 } from "../testing/broker.js";
 import type { Outcome } from "../worker/leases.js";
 import type { Attempt, Program } from "../worker/run.js";
-import { describeCall, firstLine, secondDelivery } from "./plan.js";
+import { batchCut, describeCall, firstLine, secondDelivery } from "./plan.js";
 import { callingWorker, SimulatedWorker, type World } from "./worker.js";
 
 /** Resolves when a condition holds, or the time is up. */
 export type WaitUntil = (isOver: () => boolean, timeoutMillis: number) => Promise<void>;
 
 const settingDefaults = { ...queueDefaults, delivery_lease_ms: 30_000 };
+/** A plan can cut a batch after each of its first events, up to this many. */
+const cutsMax = 8;
 const silent: Logger = { warn() {}, error() {}, info() {}, debug() {} };
 
 /** A setting may be a number in a string. */
@@ -39,6 +41,8 @@ export class SimulatedBroker extends MemoryBroker {
   readonly #due = new Map<Entry, number>();
   /** When each job expires, unless it has started. */
   readonly #expiries = new Map<Entry, number>();
+  /** The second deliveries of events, the latest batch first. */
+  readonly #repeats: Entry[] = [];
   #worker: SimulatedWorker | undefined;
   /** An ancestor of the running job has been cancelled. */
   #isInCancelledTree = false;
@@ -118,19 +122,42 @@ export class SimulatedBroker extends MemoryBroker {
     return `${labelOf(stuck)} never ends: it ${describeState(stuck)}: ${advice}`;
   }
 
-  override async run(entry: Entry): Promise<void> {
+  override async run(entry: Entry): Promise<Entry[]> {
     const { registry } = this;
     const label = () => labelOf(entry);
     this.#world.plan.tell(() => `${label()} runs`);
     this.#expiries.delete(entry);
-    await super.run(entry);
+    const entries = await super.run(entry);
     if (this.#worker!.isStuck)
       throw new Error(`${label()} never ends: its handler does not return`);
-    if (isLiving(entry.job)) this.#tellState(entry);
-    if (entry.job.state === "done" && registry.subscribers.has(entry.job.queue))
-      this.#offerRepeat(entry);
+    for (const each of entries) if (isLiving(each.job)) this.#tellState(each);
+    const isDone = entries.every(({ job }) => job.state === "done");
+    if (isDone && registry.subscribers.has(entry.job.queue)) this.#offerRepeat(entries);
     // The old code has held it, and the new code has not had its offer.
     if (registry !== this.registry) this.deploy(this.registry);
+    return entries;
+  }
+
+  /** A plan may cut the batch short, as if its other events had not been ready yet. */
+  protected override gather(first: Entry, size: number): Entry[] {
+    const { plan } = this.#world;
+    const { queue } = first.job;
+    const taken = new Set([first]);
+    for (const entry of this.#inOrder(queue)) {
+      if (taken.size === size) break;
+      if (this.#mayRun(entry, taken)) taken.add(entry);
+    }
+    const cuts = Array.from({ length: Math.min(taken.size - 1, cutsMax) }, (_, n) =>
+      batchCut(n + 1),
+    );
+    const cut = plan.choose(plan.visit(queue), cuts);
+    const entries = [...taken].slice(0, cut ? cuts.indexOf(cut) + 1 : size);
+    for (const entry of entries.slice(1)) plan.tell(() => `${labelOf(entry)} is in its batch`);
+    return entries;
+  }
+
+  protected override hasLostWorker(): boolean {
+    return this.#worker!.hasCrashed || this.#worker!.isStuck;
   }
 
   // A handle runs no jobs by itself here: see `refer`.
@@ -263,12 +290,15 @@ export class SimulatedBroker extends MemoryBroker {
     };
   }
 
-  /** The event keeps its id, but gets a new job, as after the retry of a dead event. */
-  #offerRepeat({ job, content }: Entry): void {
+  /** Each event keeps its id, but gets a new job, as after the retry of a dead event. */
+  #offerRepeat(entries: Entry[]): void {
     const { plan } = this.#world;
-    if (!plan.choose(plan.visit(job.task), [secondDelivery])) return;
-    // A job that has started stays first in the order of its key.
-    this.add(job.task, job.options, content.value).job.attempts = 1;
+    if (!plan.choose(plan.visit(entries[0]!.job.task), [secondDelivery])) return;
+    const repeats = entries.map(({ job, content }) =>
+      this.add(job.task, job.options, content.value),
+    );
+    for (const { job } of repeats) job.attempts = 1;
+    this.#repeats.unshift(...repeats);
   }
 
   /** A task that is only declared belongs to another program. */
@@ -277,14 +307,22 @@ export class SimulatedBroker extends MemoryBroker {
     return !task || task.handler !== undefined;
   }
 
-  #mayRun(entry: Entry): boolean {
+  /** `taken` are in its batch already, so they do not hold it back. */
+  #mayRun(entry: Entry, taken?: Set<Entry>): boolean {
     const { job, content } = entry;
     if (job.state !== "ready" || !this.#isServed(entry) || this.isBlocked(job)) return false;
     if (!content.key || !this.declared(job.queue)?.order) return true;
-    const line = [...this.entries.values()]
-      .filter((other) => other.job.queue === job.queue && other.content.key === content.key)
-      .filter((other) => isLiving(other.job) && other.job.state !== "delayed");
-    return entry === (line.find((other) => other.job.attempts > 0) ?? line[0]);
+    const isInLine = (other: Entry) => other.content.key === content.key && !taken?.has(other);
+    return entry === this.#inOrder(job.queue).find(isInLine);
+  }
+
+  /** Returns the jobs of a queue that are due. A repeat or a job that has started stays in front. */
+  #inOrder(queue: string): Entry[] {
+    const all = [...this.entries.values()];
+    const started = all.filter(({ job }) => job.attempts > 0);
+    return [...new Set([...this.#repeats, ...started, ...all])].filter(
+      ({ job }) => job.queue === queue && isLiving(job) && job.state !== "delayed",
+    );
   }
 
   #expireLease(entry: Entry): void {

@@ -18,12 +18,16 @@ export type FaultKind = (typeof faultKinds)[number];
 /** The fault that gives a subscriber an event again. It counts as a crash, which does that too. */
 export const secondDelivery = "second delivery to";
 
+/** The fault that makes a batch smaller. It counts as a change of the order. */
+export const batchCut = (size: number): string => `batch of ${size} for`;
+
 export const separator = "; ";
 const textCharsMax = 120;
 
 /** Returns the kind of a fault, or undefined for the name of an event. */
 export function kindOf(what: string): FaultKind | undefined {
-  if (what === "delay" || what.endsWith(" first")) return "order";
+  if (what === "delay" || what.endsWith(" first") || /^batch of \d+ for$/.test(what))
+    return "order";
   if (what === secondDelivery) return "crash";
   const single = what.replace(/^all (\w+)s lost$/, "$1 lost");
   return faultKinds.find((kind) => kind === single);

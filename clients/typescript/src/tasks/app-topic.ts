@@ -11,8 +11,9 @@ import { checkSender } from "../common/sender.js";
 import { snapshot } from "../common/snapshot.js";
 import type { Strictness } from "../common/strictness.js";
 import { jobWithoutId } from "../queues/handle.js";
-import { toItem } from "../queues/publisher.js";
+import { toItem, type OnQueued } from "../queues/publisher.js";
 import { queuePath, refuseUnderCheck, type Call } from "../transport/transport.js";
+import type { BatchPlan } from "../worker/batch-intake.js";
 import { checkName } from "../workflows/store.js";
 import { checkAppNames, queueSpec, retryDefaults, type Declared } from "./declarations.js";
 import { EventReader } from "./event-reader.js";
@@ -45,6 +46,10 @@ const subscriberOptions = {
   sharedWith: 1,
 } as const;
 
+const batchOptions = { ...subscriberOptions, size: 1, interval: 1 } as const;
+/** One receive has at most so many events. */
+const batchSizeMax = 1024;
+
 /** A group takes no shorter one but 0, whereas an app's defaults are also those of its tasks. */
 const backoffMillisMin = 100;
 
@@ -75,7 +80,11 @@ export class AppTopic implements TopicBackend {
     this.#strictness = registry.newStrictness(`topic ${name}`);
   }
 
-  async publish(event: unknown, options: TopicPublishOptions): Promise<string> {
+  async publish(
+    event: unknown,
+    options: TopicPublishOptions,
+    onQueued?: OnQueued,
+  ): Promise<string> {
     checkSender("publishes an event");
     const { queue } = this.#declared;
     // Middleware may await something before the event is encoded.
@@ -86,11 +95,15 @@ export class AppTopic implements TopicBackend {
       options: { ...options, queue, headers: { ...options.headers } },
     };
     const randomId = randomUUID();
-    await this.#registry.wrapPublish(call, () => this.#send(call, randomId));
+    await this.#registry.wrapPublish(call, () => this.#send(call, randomId, onQueued));
     return call.options.id || randomId;
   }
 
-  async #send({ args, options }: TaskCall, randomId: string): Promise<TaskHandle> {
+  async #send(
+    { args, options }: TaskCall,
+    randomId: string,
+    onQueued?: OnQueued,
+  ): Promise<TaskHandle> {
     refuseUnderCheck();
     const { queue } = this.#declared;
     const { key, id, outbox } = options;
@@ -118,7 +131,7 @@ export class AppTopic implements TopicBackend {
       await insertJob(outbox, strictness, queue, item, queueSpec(this.#declared));
     } else {
       try {
-        const deduplicated = await this.#store(item);
+        const deduplicated = await this.#store(item, onQueued);
         return new TaskHandle({ ...noJob, deduplicated });
       } catch (error) {
         throw withCallersStack(error);
@@ -128,14 +141,14 @@ export class AppTopic implements TopicBackend {
   }
 
   /** Sends an event to the broker, and reports whether it was deduplicated. */
-  async #store(item: Record<string, unknown>): Promise<boolean> {
+  async #store(item: Record<string, unknown>, onQueued?: OnQueued): Promise<boolean> {
     const { transport, logger = console, startedSubscribers } = this.#registry;
     const since = performance.now();
     if (this.#startedCount < startedSubscribers.size) this.#createStartedGroups();
     // Later publishes await it too, so that none overtakes one that has waited.
     if (this.#groupsTried) await this.#groupsTried;
     const { publisher } = this.#registry.publisherOf(this.#declared.queue);
-    const { deduplicated } = await publisher.publish(item, since);
+    const { deduplicated } = await publisher.publish(item, onQueued, since);
     // A worker of this topic applies the missing settings itself.
     if (!this.#hasPublished && !this.#groupsTried) {
       this.#hasPublished = true;
@@ -157,15 +170,19 @@ export class AppTopic implements TopicBackend {
     if (tries.length > 0) this.#groupsTried = Promise.allSettled([this.#groupsTried, ...tries]);
   }
 
-  subscribe(name: string, options: AnySubscriberOptions): Definition {
+  subscribe(name: string, options: AnySubscriberOptions, isBatch: boolean): Definition {
     if (typeof name !== "string" || !/^[^/]+$/.test(name)) {
       throw invalid(`the name of a subscriber must be text without a slash, not ${inspect(name)}`);
     }
     const group = `${this.#declared.queue}/${name}`;
     checkName("a subscriber", group);
-    refuseUnknown(`the subscriber ${group}`, options, subscriberOptions);
+    refuseUnknown(
+      `the subscriber ${group}`,
+      options as SubscriberOptions,
+      isBatch ? batchOptions : subscriberOptions,
+    );
     try {
-      return this.#subscribe(group, options);
+      return this.#subscribe(group, options, isBatch);
     } catch (error) {
       throw error instanceof InvalidError
         ? invalid(`the subscriber ${group}: ${error.message}`)
@@ -173,8 +190,10 @@ export class AppTopic implements TopicBackend {
     }
   }
 
-  #subscribe(group: string, options: AnySubscriberOptions): Definition {
-    const { start, order, ignoreUnknown, schema, concurrency, sharedWith = [] } = options;
+  #subscribe(group: string, options: AnySubscriberOptions, isBatch: boolean): Definition {
+    const { start, order, ignoreUnknown, schema, sharedWith = [] } = options;
+    const { concurrency = isBatch ? 1 : undefined } = options;
+    const batch = isBatch ? batchPlan(options) : undefined;
     if (start !== "earliest" && start !== "latest") {
       throw invalid('it needs start: "earliest" or start: "latest"');
     }
@@ -199,6 +218,7 @@ export class AppTopic implements TopicBackend {
         order,
         settings,
         concurrency,
+        batch,
         sharedWith: [...sharedWith],
       },
       options,
@@ -215,6 +235,11 @@ export class AppTopic implements TopicBackend {
     const query = { ...call.query, group: undefined };
     return standIn.call(group, method, tail, { ...call, query }) as Promise<T>;
   }
+}
+
+function batchPlan({ size = 100, interval = 0 }: AnySubscriberOptions): BatchPlan {
+  checkCount("size", size, batchSizeMax);
+  return { size, intervalMillis: millis("interval", interval) };
 }
 
 function retrySettings(options: SubscriberOptions): Record<string, number> {

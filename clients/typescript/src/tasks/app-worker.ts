@@ -69,7 +69,7 @@ export class AppWorker {
           reviewTopic(transport, app, topic, logger, signal),
         );
         const ofGroup = { ...own, group, order };
-        const plan = { topic: name, concurrency: served.concurrency };
+        const plan = { topic: name, concurrency: served.concurrency, batch: served.batch };
         const start = () => new Worker(transport, group, executor, ofGroup, app.version, plan);
         return subscription.keep(() => this.#work(served, start));
       }
@@ -79,7 +79,8 @@ export class AppWorker {
       await Promise.all([review.ofServed(served), ofOthers]);
       await this.#work(
         served,
-        () => new Worker(transport, served.queue, executor, own, app.version),
+        () =>
+          new Worker(transport, served.queue, executor, own, app.version, { order: served.order }),
       );
     });
     this.closed = Promise.all(all)

@@ -5,6 +5,7 @@ import { decodeHeaders } from "../common/payload.js";
 import type { Settings } from "../queues/queue.js";
 import { splitZone, type WireSchedule } from "../queues/schedules.js";
 import { queuePath, segment, type Transport } from "../transport/transport.js";
+import type { BatchPlan } from "../worker/batch-intake.js";
 
 /** What an app declares about one queue or topic. It is plain JSON, so it can travel to a supervisor. */
 export interface Declared {
@@ -30,6 +31,7 @@ export interface DeclaredSubscriber {
   settings: Record<string, number>;
   /** The limit of its running calls in one worker. */
   concurrency?: number;
+  batch?: BatchPlan;
   /** The other apps that may own it. */
   sharedWith: string[];
   hasHandler?: boolean;

@@ -19,7 +19,7 @@ import { snapshot } from "../common/snapshot.js";
 import { Strictness, type Finding } from "../common/strictness.js";
 import { Client, transports } from "../queues/client.js";
 import { JobHandle, jobWithoutId, type JobRef } from "../queues/handle.js";
-import { Publisher, toItem } from "../queues/publisher.js";
+import { Publisher, toItem, type OnQueued } from "../queues/publisher.js";
 import type { Queue, Settings } from "../queues/queue.js";
 import {
   encodeSchedule,
@@ -57,6 +57,7 @@ import {
 } from "../workflows/store.js";
 import { TypedValue } from "../workflows/values.js";
 import { checkArguments, checkSent, checkSentEvent, type Checked } from "./arguments.js";
+import { callWithEvents } from "./batch-call.js";
 import {
   Handlers,
   warnOfEndlessRetries,
@@ -600,12 +601,12 @@ export class Registry {
     }
   }
 
-  publish(definition: Definition, call: TaskCall): Promise<TaskHandle> {
+  publish(definition: Definition, call: TaskCall, onQueued?: OnQueued): Promise<TaskHandle> {
     checkSender("publishes a job");
     // Middleware may await something before the arguments are encoded.
     const mayChange = this.middleware.length > 0 && definition.replay.rules.has("stableValues");
     if (mayChange) call.args = snapshot(call.args);
-    return this.wrapPublish(call, () => this.#send(definition, call));
+    return this.wrapPublish(call, () => this.#send(definition, call, { onQueued }));
   }
 
   /** Middleware belongs to one request, so it does not see a schedule. */
@@ -641,7 +642,9 @@ export class Registry {
   /** Takes a child as far as a publish goes before its request. */
   async prepareChild(definition: Definition, call: TaskCall): Promise<NewChild> {
     let child: NewChild | undefined;
-    await this.wrapPublish(call, () => this.#send(definition, call, (made) => (child = made)));
+    await this.wrapPublish(call, () =>
+      this.#send(definition, call, { takeChild: (made) => (child = made) }),
+    );
     if (!child) throw invalid(`middleware has dropped a child of the task ${call.task}`);
     return child;
   }
@@ -660,7 +663,7 @@ export class Registry {
   async #send(
     definition: Definition,
     call: TaskCall,
-    takeChild?: (child: NewChild) => void,
+    { takeChild, onQueued }: { takeChild?: (child: NewChild) => void; onQueued?: OnQueued },
   ): Promise<TaskHandle> {
     refuseUnderCheck();
     const { name, strictness } = definition;
@@ -741,7 +744,7 @@ export class Registry {
 
     const { publisher, path } = this.publisherOf(queue);
     try {
-      const { job = "", deduplicated } = await publisher.publish(item);
+      const { job = "", deduplicated } = await publisher.publish(item, onQueued);
       const handle = new JobHandle(this.transport, path, job, { deduplicated, strictness });
       return new TaskHandle(handle, cautions);
     } catch (error) {
@@ -858,6 +861,15 @@ export class Registry {
   }
 
   async #runSubscriber({ reader, handler }: Definition, job: Job): Promise<unknown> {
+    const { batch, order } = this.subscribers.get(job.task)!;
+    // A process that a supervisor starts after a deploy has newer code than the supervisor knows.
+    if (Boolean(batch) !== Boolean(deliveryOf(job).events)) {
+      throw new Decline("it has changed between single events and batches: restart the worker");
+    }
+    if (batch) {
+      const call = (events: unknown) => this.#wrap(job, () => handler!(events, job));
+      return callWithEvents(job, reader!, order !== undefined, call);
+    }
     const { args, problem, isIgnored } = await reader!.read(job);
     if (isIgnored) return undefined;
     return this.#wrap(job, () => {

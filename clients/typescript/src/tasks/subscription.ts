@@ -78,6 +78,7 @@ export class Subscription {
     const group = await this.#findGroup();
     if (group.created) say(`created, and will read ${group.lag} stored events`);
     await this.#claim(group.created);
+    this.#warnOfLimits(group);
     const changes = this.#differences(group);
     await this.#configure(changes);
     for (const { name, value, present } of changes)
@@ -126,6 +127,7 @@ export class Subscription {
     this.#hasLostTopic ||= hadGroup && topicId !== this.#topicId;
     const group = await this.#findGroup();
     if (group.created && hadGroup) this.#log.warn("its group was deleted, and is created again");
+    this.#warnOfLimits(group);
     if (group.held === "paused") {
       this.#log.warn("it is paused, so the worker gets none of its events until its resume()");
     }
@@ -185,6 +187,26 @@ export class Subscription {
         "get only a part of the events. Give the subscriber another name. If you have renamed " +
         `the app, give it formerNames: [${other}]. To share the events on purpose, give the ` +
         `subscriber sharedWith: [${other}]`,
+    );
+  }
+
+  /** The broker's limits count events and not calls, so they can shrink a batch to one event. */
+  #warnOfLimits(group: WireGroup): void {
+    const { batch } = this.#declared;
+    if (!batch || batch.size === 1) return;
+    const valueOf = (name: string) => settingOf(group, name)?.value ?? 0;
+    const isBelowSize = (name: string) => valueOf(name) > 0 && valueOf(name) < batch.size;
+    // A rate lets events gather only during an interval, and only up to its burst.
+    const gathers = (burst: number) => batch.intervalMillis > 0 && burst >= batch.size;
+    const limits = ["max_running", "max_running_per_key", "max_unsettled"].filter(isBelowSize);
+    if (valueOf("max_rate") && !gathers(valueOf("max_burst"))) limits.push("max_rate");
+    const burstPerKey = valueOf("max_burst_per_key") || valueOf("max_burst");
+    if (valueOf("max_rate_per_key") && !gathers(burstPerKey)) limits.push("max_rate_per_key");
+    if (limits.length === 0) return;
+    this.#log.warn(
+      `its batches may be much smaller than ${batch.size} events, because the broker counts each ` +
+        `event for ${limits.join(" and ")}. Raise a limit to the size. With a rate, raise ` +
+        "max_burst to the size, and give the subscriber an interval",
     );
   }
 

@@ -27,7 +27,7 @@ import {
 } from "../queues/handle.js";
 import type { Schedule, ScheduleOptions } from "../queues/schedules.js";
 import type { StreamOptions, StreamUrlOptions } from "../queues/stream.js";
-import type { PublishOptions } from "../queues/publisher.js";
+import type { OnQueued, PublishOptions } from "../queues/publisher.js";
 import { concluding, Job } from "../worker/job.js";
 import type { RunOptions } from "../worker/run.js";
 import { Session, type ReplayOptions } from "../workflows/session.js";
@@ -48,6 +48,7 @@ import {
 } from "./hooks.js";
 import type { Origins } from "./origins.js";
 import type { Outbox } from "./outbox.js";
+import { publishMany, type OptionsOfItems } from "./publish-many.js";
 import { ownAttemptsHeader, type RejectOn, type RetryOn } from "./reject-on.js";
 
 export interface TaskOptions extends JobOptions, HookOptions {
@@ -208,7 +209,7 @@ export function setHandler(definition: Definition, subject: string, handler: unk
 /** What a task needs of its app. */
 interface Backend {
   readonly logger: Logger | undefined;
-  publish(definition: Definition, call: TaskCall): Promise<TaskHandle>;
+  publish(definition: Definition, call: TaskCall, onQueued?: OnQueued): Promise<TaskHandle>;
   prepareChild(definition: Definition, call: TaskCall): Promise<NewChild>;
   schedule(definition: Definition, name: string, call: TaskCall): Promise<Schedule>;
   job(definition: Definition, queue: string, id: string): JobRef;
@@ -312,6 +313,24 @@ export class Task<Input, Result, Args = Input> {
       this.#definition,
       this.#callOf(args, options),
     )) as TaskHandle<Returned<Result>>;
+  }
+
+  /**
+   * Publishes a job for each item in order, and resolves to their number. It reads the items as the
+   * broker stores them, so its memory is bounded. At the first failure it stops, and rejects with a
+   * PublishManyError that says which items are stored.
+   *
+   * @param items - The arguments of each job, as from a generator.
+   * @param options - Those of `publish`, or a function that returns them for each item.
+   */
+  publishMany(
+    items: Iterable<Input> | AsyncIterable<Input>,
+    options: OptionsOfItems<Input, TaskPublishOptions> = {},
+  ): Promise<number> {
+    return publishMany(items, options, async (args, own, onQueued) => {
+      refuseUnknown("publishMany", own, publishOptions);
+      return this.#backend.publish(this.#definition, this.#callOf(args, own), onQueued);
+    });
   }
 
   /**

@@ -2,9 +2,10 @@
 import { performance } from "node:perf_hooks";
 import { decisiveOf, Decline, isFreeRetry, Reject, RetryLater } from "../common/control.js";
 import { isError } from "../common/log.js";
+import { decodeHeaders } from "../common/payload.js";
 import { findSentry, type Sentry } from "../common/sentry.js";
-import { findTracer, flushSpans } from "../common/tracing.js";
-import { isRejected, type Job } from "../worker/job.js";
+import { findTracer, flushSpans, type Attributes } from "../common/tracing.js";
+import { batchOf, isRejected, type Job } from "../worker/job.js";
 import { withoutNumbers } from "../workflows/patience.js";
 import { Diverged, GivenBack } from "../workflows/session.js";
 import type { Middleware } from "./task.js";
@@ -58,9 +59,15 @@ const tracing: Middleware = {
     });
   },
 
-  run({ id, queue, task, headers }, next) {
-    const attributes = { ...attributesOf("process", queue, task), "messaging.message.id": id };
-    return findTracer()!({ kind: "process", subject: queue, attributes, headers }, () => next());
+  run(job, next) {
+    const { id, queue, task, headers } = job;
+    const links = batchOf(job)?.called.map(decodeHeaders);
+    const own: Attributes = links
+      ? { "messaging.batch.message_count": links.length }
+      : { "messaging.message.id": id };
+    const attributes = { ...attributesOf("process", queue, task), ...own };
+    const plan = { kind: "process", subject: queue, attributes, headers, links } as const;
+    return findTracer()!(plan, () => next());
   },
 };
 
@@ -92,6 +99,8 @@ function isReported(job: Job, error: unknown, isStrict: boolean): boolean {
   const isStopped = job.signal.aborted && job.signal.reason.code !== "TIMEOUT";
   if (isStopped || decisive instanceof Decline || error instanceof GivenBack) return false;
   if (isFreeRetry(error)) return false;
+  // The batch is split, and the event that has caused the error is reported by itself.
+  if ((batchOf(job)?.called.length ?? 1) > 1) return false;
   if (error instanceof Diverged)
     return failureKinds.admits(job.task, withoutNumbers(error.problem));
   if (job.isLastAttempt || decisive instanceof Reject || isRejected(job, error)) return true;
@@ -107,7 +116,7 @@ function kindOf(error: unknown): string {
 }
 
 /** Reports the failure of a job whose own process could not. */
-export function reportFailure(job: Pick<Job, "id" | "task" | "queue">, error: Error): void {
+export function reportFailure(job: Pick<Job, "id" | "task" | "queue">, error: unknown): void {
   inSentryScope(job, (sentry) => sentry.getCurrentScope().captureException(error));
 }
 

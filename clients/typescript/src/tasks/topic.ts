@@ -9,10 +9,13 @@ import {
   type WireContent,
 } from "../common/payload.js";
 import type { Schema } from "../common/schema.js";
+import type { OnQueued } from "../queues/publisher.js";
 import type { Settings } from "../queues/queue.js";
 import { groupTail, type Call } from "../transport/transport.js";
 import type { Job } from "../worker/job.js";
+import type { BatchEvent } from "./batch-call.js";
 import type { Outbox } from "./outbox.js";
+import { publishMany, type OptionsOfItems } from "./publish-many.js";
 import type { WireGroup } from "./subscription.js";
 import { setHandler, type Definition, type TaskOptions } from "./task.js";
 
@@ -62,15 +65,33 @@ export interface SubscriberOptions extends Pick<TaskOptions, "timeout" | "reject
   sharedWith?: readonly string[];
 }
 
-export type AnySubscriberOptions = SubscriberOptions & { schema?: Schema };
+export interface BatchSubscriberOptions extends SubscriberOptions {
+  /** The most events in one call, up to 1024. Default 100. A batch is whatever is ready. */
+  size?: number;
+  /** How long the worker waits after a call, if no further event was ready. Default: no wait. */
+  interval?: Duration;
+  /** The most calls that run at once in one worker, up to the worker's own limit. Default 1. */
+  concurrency?: number;
+}
+
+export type AnySubscriberOptions = BatchSubscriberOptions & { schema?: Schema };
 
 /** What it returns is ignored. If it throws, the event is retried. */
 export type EventHandler<Event> = (event: Event, job: Job) => unknown;
 
+/**
+ * Returning acknowledges each event that has not called `fail`. If it throws, it is called again
+ * with each half of the events, so it must be atomic or idempotent.
+ */
+export type BatchHandler<Event> = (
+  events: BatchEvent<Event>[],
+  job: Pick<Job, "signal" | "log" | "task" | "queue">,
+) => unknown;
+
 /** What a topic and its subscribers need of their app. */
 export interface TopicBackend {
-  publish(event: unknown, options: TopicPublishOptions): Promise<string>;
-  subscribe(name: string, options: AnySubscriberOptions): Definition;
+  publish(event: unknown, options: TopicPublishOptions, onQueued?: OnQueued): Promise<string>;
+  subscribe(name: string, options: AnySubscriberOptions, isBatch: boolean): Definition;
   /** Makes a request about a subscriber, at a path below that of the topic. */
   call<T>(group: string, method: string, tail: string, call: Call): Promise<T>;
 }
@@ -101,6 +122,8 @@ interface DeadPage {
   done: boolean;
 }
 
+const publishOptions = { key: 1, id: 1, headers: 1, outbox: 1 } as const;
+
 /** A log of events. Publishers give `Input`, which the schema turns into the handlers' `Event`. */
 export class Topic<Input, Event = Input> {
   readonly name: string;
@@ -118,8 +141,26 @@ export class Topic<Input, Event = Input> {
    * @param options - Its key, id and headers, and a transaction for the outbox.
    */
   async publish(event: Input, options: TopicPublishOptions = {}): Promise<string> {
-    refuseUnknown("publish", options, { key: 1, id: 1, headers: 1, outbox: 1 });
+    refuseUnknown("publish", options, publishOptions);
     return this.#backend.publish(event, options);
+  }
+
+  /**
+   * Publishes events in order, and resolves to their number. It reads them as the broker stores
+   * them, so its memory is bounded. At the first failure it stops, and rejects with a
+   * PublishManyError that says which events are stored.
+   *
+   * @param events - For example, an array or a generator.
+   * @param options - Those of `publish`, or a function that returns them for each event.
+   */
+  publishMany(
+    events: Iterable<Input> | AsyncIterable<Input>,
+    options: OptionsOfItems<Input, TopicPublishOptions> = {},
+  ): Promise<number> {
+    return publishMany(events, options, async (event, own, onQueued) => {
+      refuseUnknown("publishMany", own, publishOptions);
+      return this.#backend.publish(event, own, onQueued);
+    });
   }
 
   /**
@@ -148,7 +189,43 @@ export class Topic<Input, Event = Input> {
     handler?: EventHandler<Event>,
   ): Subscriber<Event>;
   subscriber(name: string, options: SubscriberOptions, handler?: EventHandler<never>): unknown {
-    const subscriber = new Subscriber<never>(this.#backend.subscribe(name, options), this.#backend);
+    return this.#add(this.#backend.subscribe(name, options, false), handler);
+  }
+
+  /**
+   * Defines a batch subscriber with a type of its own, such as one member of the topic's union.
+   *
+   * @param name - As for `subscriber`.
+   * @param options - Its `schema` replaces the topic's. Add `ignoreUnknown` to skip the other kinds.
+   * @param handler - Gets the events that are ready, each at least once.
+   */
+  batchSubscriber<Own>(
+    name: string,
+    options: BatchSubscriberOptions & { schema: Schema<unknown, Own> },
+    handler?: BatchHandler<Own>,
+  ): Subscriber<BatchEvent<Own>[]>;
+  /**
+   * Defines a subscriber whose handler gets many events in one call, as for a bulk insert.
+   *
+   * @param name - As for `subscriber`. A plain subscriber can switch to batches under its name.
+   * @param options - The `size` and `interval` of batches. The `timeout` is that of one call.
+   * @param handler - Gets the events that are ready, each at least once.
+   */
+  batchSubscriber(
+    name: string,
+    options: BatchSubscriberOptions,
+    handler?: BatchHandler<Event>,
+  ): Subscriber<BatchEvent<Event>[]>;
+  batchSubscriber(
+    name: string,
+    options: SubscriberOptions,
+    handler?: EventHandler<never>,
+  ): unknown {
+    return this.#add(this.#backend.subscribe(name, options, true), handler);
+  }
+
+  #add(definition: Definition, handler: EventHandler<never> | undefined): Subscriber<never> {
+    const subscriber = new Subscriber<never>(definition, this.#backend);
     if (handler !== undefined) subscriber.handle(handler);
     return subscriber;
   }

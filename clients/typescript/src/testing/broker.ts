@@ -1,4 +1,4 @@
-import type { Delivery } from "../common/delivery.js";
+import { bundle, type Delivery } from "../common/delivery.js";
 import { fromWire, invalid, NotFoundError } from "../common/errors.js";
 import type { JobRun } from "../common/history.js";
 import {
@@ -27,10 +27,12 @@ import { queueDefaults, type Declared } from "../tasks/declarations.js";
 import { encodeHooks, hookTargets } from "../tasks/hooks.js";
 import type { Registry, StandIn } from "../tasks/registry.js";
 import type { TaskCall } from "../tasks/task.js";
-import { concluding, type Job } from "../worker/job.js";
+import { Batch } from "../worker/batch.js";
+import { batchOf, concluding, type Job } from "../worker/job.js";
 import type { Outcome } from "../worker/leases.js";
 import type { Attempt, Owner, Program } from "../worker/run.js";
 import { Runner } from "../worker/runner.js";
+import { Streak } from "../worker/split.js";
 import { describeUntaken } from "../worker/untaken.js";
 import { offersTried } from "../workflows/patience.js";
 import { Diverged } from "../workflows/session.js";
@@ -107,6 +109,10 @@ const reportedState = ({ state }: RecordedJob): JobState =>
 
 export const isLiving = (job: RecordedJob): boolean => !hasEnded({ state: reportedState(job) });
 
+/** The death of a child is for its parent to judge. */
+const hasFailed = ({ job }: Entry): boolean =>
+  job.state === "held" || (job.state === "dead" && !job.parent);
+
 const workflowId = ({ job, workflow, continues }: Entry): string | undefined =>
   continues ?? (workflow?.hasBegun ? job.id : undefined);
 
@@ -182,10 +188,8 @@ export class MemoryBroker {
                 `${job.task} is published or retried without end`,
             );
           }
-          await this.run(entry);
-          // The death of a child is for its parent to judge.
-          const hasFailed = job.state === "held" || (job.state === "dead" && !job.parent);
-          if (hasFailed && options.throws !== false) throw job.error;
+          const failed = (await this.run(entry)).find(hasFailed);
+          if (failed && options.throws !== false) throw failed.job.error;
         }
       }
     } while (hasWork() || (options.skipWaits !== false && this.skipWait()));
@@ -307,11 +311,85 @@ export class MemoryBroker {
     return Number(options.attempts ?? settings.delivery_max_attempts);
   }
 
-  protected async run(entry: Entry): Promise<void> {
+  /** Runs a job, or a batch that begins with it. Returns the jobs that have run. */
+  protected async run(entry: Entry): Promise<Entry[]> {
+    const size = this.registry.subscribers.get(entry.job.queue)?.batch?.size;
+    const entries = size ? this.gather(entry, size) : [entry];
+    await (size ? this.#runBatch(entries) : this.#runJob(entry));
+    return entries;
+  }
+
+  /** Returns the events of a subscriber's next batch. */
+  protected gather({ job: { queue } }: Entry, size: number): Entry[] {
+    const ready: Entry[] = [];
+    for (const entry of this.entries.values()) {
+      const { job } = entry;
+      if (job.queue !== queue || !isWaiting(job) || this.isBlocked(job)) continue;
+      if (ready.push(entry) === size) break;
+    }
+    return ready;
+  }
+
+  /** Reports whether the worker of the last call has crashed or stopped. */
+  protected hasLostWorker(): boolean {
+    return false;
+  }
+
+  async #runBatch(entries: Entry[]): Promise<void> {
+    const { registry } = this;
+    const { group, topic, order } = registry.subscribers.get(entries[0]!.job.queue)!;
+    const origin = { group, topic: topic.queue, task: group };
+    const whole = { ...bundle(entries.map((entry) => this.#deliver(entry))), ...origin };
+    const log = new TestLog(this.logger(), group);
+    // A test repeats itself, so the event that is tried alone is not drawn at random.
+    const batch = new Batch(whole, order !== undefined, new Streak(), log, () => 0.5);
+    const owner = { queue: group, mayStart: () => true, report() {}, log() {} };
+    /** What has caused each nack. */
+    const errors = new Map<unknown, unknown>();
+    const started = new Date();
+    for (let delivery = batch.next(); delivery; delivery = batch.next()) {
+      let call: ReturnType<typeof batchOf>;
+      let thrown: unknown;
+      const handler = (running: Job) => {
+        call = batchOf(running);
+        return concluding(running, () => registry.run(running)).catch((error: unknown) => {
+          throw (thrown = error);
+        });
+      };
+      const program = { ...registry.program, handler, store: () => this.workflowOf(entries[0]!) };
+      const outcome = await new Promise<Outcome>((finish) =>
+        this.start({ delivery, aborted: false, owner: { ...owner, finish } }, program, log),
+      );
+      errors.set(outcome.nack, thrown);
+      for (const [at, nack] of outcome.uncalled ?? []) errors.set(nack, call!.uncalled.get(at));
+      for (const [at, nack] of outcome.failed ?? []) errors.set(nack, call!.failed.get(at));
+      batch.report(outcome, !this.hasLostWorker());
+    }
+    const outcomes = batch.outcome(true).members!;
+    for (const [index, entry] of entries.entries()) {
+      const outcome = (entry.outcome = outcomes[index]!);
+      const { nack, isLast } = outcome;
+      const { job } = entry;
+      if (nack?.text !== undefined) job.error = errors.get(nack);
+      log.fatal =
+        nack?.reject || (nack && !nack.release && isLast) ? { error: job.error } : undefined;
+      const end = { outcome: runOutcome(outcome), error: nack?.text, ended: new Date() };
+      entry.runs.push({ attempt: job.attempts, started, ...end });
+      this.settle(entry, outcome, log);
+    }
+    for (const [index, outcome] of this.hasCallbacks ? outcomes.entries() : []) {
+      const delivery = batch.deliveryAt(index);
+      const attempt = { delivery, aborted: false, owner: { ...owner, finish() {} } };
+      await registry.callbacks.call(attempt, outcome, new Log(this.logger(), group));
+    }
+  }
+
+  /** Marks a job as running, and returns it as a broker would send it. */
+  #deliver(entry: Entry): Delivery & { failures: number } {
     const { job, content, published, failures } = entry;
     job.state = "running";
     if (!entry.outcome?.suspended && !entry.outcome?.nack?.diverged) job.attempts++;
-    const delivery: Delivery & { failures: number } = {
+    return {
       ...content,
       receipt: job.id,
       job: job.id,
@@ -326,6 +404,11 @@ export class MemoryBroker {
       hasLargeChunks: true,
       ...encodeHooks(job.options),
     };
+  }
+
+  async #runJob(entry: Entry): Promise<void> {
+    const { job } = entry;
+    const delivery = this.#deliver(entry);
     const { registry } = this;
     const subscriber = registry.subscribers.get(job.queue);
     if (subscriber)

@@ -39,11 +39,22 @@ import type {
 } from "../workflows/types.js";
 import { makeJobLog, type JobLog } from "./job-log.js";
 
+/** What has become of the events in one call of a batch, by their position in its delivery. */
+export class BatchCall {
+  /** Those that the handler has got. */
+  readonly called: Delivery[] = [];
+  /** The errors of the invalid events, and null for the skipped ones. */
+  readonly uncalled = new Map<number, Error | null>();
+  /** What the handler has given to `fail`. */
+  readonly failed = new Map<number, unknown>();
+}
+
 /** A job's link to the worker that runs it. */
 export interface JobLink {
   readonly queue: string;
   readonly controller: AbortController;
   readonly clock?: RunClock;
+  readonly batch?: BatchCall;
   report(progress: string): void;
   log(level: LogLevel, text: string): void;
   /** Undefined until it is used. */
@@ -67,6 +78,7 @@ let linkOf: (job: Job) => JobLink;
 /** Returns the job as the broker has sent it. */
 export let deliveryOf: (job: Job) => Delivery;
 export const clockOf = (job: Job): RunClock | undefined => linkOf(job).clock;
+export const batchOf = (job: Job): BatchCall | undefined => linkOf(job).batch;
 
 /** Calls a handler. If it has used its workflow, that has the last word on how the run ends. */
 export async function concluding(job: Job, handler: () => unknown): Promise<unknown> {
@@ -201,7 +213,12 @@ export class Job<T = unknown, Args = T> extends Payload<T> {
    * deduplicate by it. For an event that was published without one, it is `id`.
    */
   get eventId(): string {
+    this.#refuseInBatch("eventId", "use the id of each event");
     return this.headers[eventIdHeader] || this.id;
+  }
+
+  #refuseInBatch(member: string, advice: string): void {
+    if (this.#link.batch) throw invalid(`a batch of events has no job.${member}: ${advice}`);
   }
 
   get traceparent(): string | undefined {
@@ -214,6 +231,7 @@ export class Job<T = unknown, Args = T> extends Payload<T> {
    * @param value - For example, `{ done: 3, total: 10 }`. It replaces the last one.
    */
   progress(value: unknown): void {
+    this.#refuseInBatch("progress", "use job.log");
     const json = toJSON(value);
     const size = Buffer.byteLength(json);
     if (size > progressBytesMax) {
@@ -255,6 +273,7 @@ export class Job<T = unknown, Args = T> extends Payload<T> {
    * @param cost - A whole number from 0 on, such as the tokens that a model has used.
    */
   reportCost(cost: number): Promise<void> {
+    this.#refuseInBatch("reportCost", "use a plain subscriber");
     return this.#link.useWorkflow().reportCost(cost);
   }
 

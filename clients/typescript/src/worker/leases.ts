@@ -20,6 +20,8 @@ import type { ClientOptions } from "../transport/nodes.js";
 import { isForeign, Transport, type Call, type Outcomes } from "../transport/transport.js";
 import type { Failure } from "../workflows/store.js";
 import { WorkAhead } from "./ahead.js";
+import { BacklogHint } from "./backlog-hint.js";
+import { BatchIntake, type BatchPlan } from "./batch-intake.js";
 import { RunLog, type LogPart } from "./run-log.js";
 import type { Neighbour, Turn } from "./turn.js";
 import { UntakenSignals } from "./untaken.js";
@@ -42,6 +44,10 @@ export interface LeaseOptions {
   slots: number;
   workAhead: boolean;
   leaseMillis: number | undefined;
+  /** Then a job is a whole batch of events, with one delivery, one lease record and one outcome. */
+  batch: BatchPlan | undefined;
+  /** Its queue or group is declared with an order. */
+  isOrdered: boolean;
 }
 
 /** The message that adds a worker to the thread. */
@@ -70,6 +76,14 @@ export interface Outcome {
   isWatched?: true;
   /** Leases adds it, from the parts that it has got. */
   log?: string;
+  /** Of one call of a batch, by position in the call: the invalid events, and null for skipped ones. */
+  uncalled?: [number, Nack | null][];
+  /** Of one call of a batch, by position in the call: the events that the handler has failed. */
+  failed?: [number, Nack][];
+  /** Of a whole batch: the outcome of each event, in place of a common one. */
+  members?: Outcome[];
+  /** Of a whole batch: how long its subscriber receives nothing. */
+  pauseMillis?: number;
   nack?: {
     text?: string;
     delay?: string;
@@ -84,6 +98,8 @@ export interface Outcome {
     step_began?: true;
   };
 }
+
+export type Nack = NonNullable<Outcome["nack"]>;
 
 /** From the Worker. It sends one outcome for each job, and `end` after the last. */
 export type Command =
@@ -100,7 +116,7 @@ export type Notice =
   | { kind: "abort"; receipt: string; code: "JOB_CANCELLED" | "LEASE_LOST"; message: string }
   | { kind: "settled"; receipt: string; nack: Outcome["nack"] }
   | { kind: "contact"; hasContact: boolean }
-  | { kind: "warning"; message: string }
+  | { kind: "warning" | "info"; message: string }
   | { kind: "error"; message: string; error: WireError & { status: number } }
   | { kind: "stopped"; error?: WireError & { status: number } }
   | { kind: "ended" };
@@ -133,6 +149,22 @@ interface Lease {
   /** Its progress or its log is still to be sent. */
   isDue?: boolean;
   isWatched?: true;
+  /** Those of a batch. This record stands for all their leases, until they are settled apart. */
+  events?: Delivery[];
+  isDrained?: boolean;
+}
+
+/** `record` is the receipt under which the lease is kept. It differs for the events of a batch. */
+interface Renewal {
+  receipt: string;
+  record: string;
+}
+
+/** The response to a receive. */
+interface Received {
+  items: Delivery[];
+  /** It has fewer items than were asked for, although further ones are ready. */
+  more?: boolean;
 }
 
 const receiptsMax = 1024;
@@ -156,6 +188,10 @@ const suspectDelay = "5s";
 // Acks and receives go apart for this long after a request for both has failed.
 const apartMillis = 30_000;
 
+const lacksKeyRuns =
+  "this broker puts only one event of each key into a batch: for larger batches, upgrade it and " +
+  "restart the worker";
+
 export const resultRefused = (cause: Error): string =>
   `the task has run, but its result is refused: ${cause.message}`;
 
@@ -174,6 +210,8 @@ export class Leases implements Neighbour {
   readonly #transport: Transport;
   #leases = new Map<string, Lease>();
   readonly #ahead: WorkAhead | undefined;
+  readonly #batches: BatchIntake | undefined;
+  readonly #hint: BacklogHint | undefined;
   readonly #turn: Turn;
   readonly #untaken: UntakenSignals;
   /** Under a supervisor it changes with the processes. */
@@ -235,7 +273,9 @@ export class Leases implements Neighbour {
     this.#untaken = new UntakenSignals(this.#transport, options.path, (message) =>
       this.#send({ kind: "warning", message }),
     );
-    if (options.workAhead) {
+    if (options.batch) {
+      this.#batches = new BatchIntake(options.batch, options.isOrdered, () => this.#wake());
+    } else if (options.workAhead) {
       this.#headers["mortarmq-work-ahead"] = "1";
       this.#ahead = new WorkAhead(options.concurrency, {
         start: (deliveries) => this.#send({ kind: "jobs", deliveries }),
@@ -244,6 +284,8 @@ export class Leases implements Neighbour {
           this.#wake();
         },
       });
+    } else if (!options.isOrdered) {
+      this.#hint = new BacklogHint(options.mustExist);
     }
     turn.workers.add(this);
     setMaxListeners(0, this.#ending.signal);
@@ -330,7 +372,7 @@ export class Leases implements Neighbour {
   }
 
   #wantsJobs(): boolean {
-    return this.#room().max > 0 && !this.#turn.pauses(this);
+    return this.#room().max > 0 && !this.#turn.pauses(this) && !this.#batches?.isResting;
   }
 
   /** Returns how many jobs to ask for, and how many of them would start at once. */
@@ -343,6 +385,10 @@ export class Leases implements Neighbour {
     const leasesMax = slots > 0 ? 2 * (concurrency + (this.#ahead?.window ?? 0)) : 0;
     const limit = Math.min(leasesMax - this.#leases.size, receiptsMax);
     const freeSlots = Math.max(Math.min(slots - this.#running, limit), 0);
+    if (this.#batches) {
+      const max = freeSlots > 0 ? this.#batches.size : 0;
+      return { max, freeSlots: max };
+    }
     if (!this.#ahead) return { max: freeSlots, freeSlots };
     const wanted = Math.min(freeSlots + this.#ahead.wanted(freeSlots), limit);
     // A receive whose answer was lost is repeated in full, even if the window has closed since.
@@ -359,7 +405,12 @@ export class Leases implements Neighbour {
         ? receive()
         : this.#transport.withQueue(this.#options.path, receive, signal));
     } catch (error) {
-      if (this.#ahead && refusesAhead(error)) {
+      if (this.#batches?.hasKeyRuns && refuses(error, "key_runs")) {
+        this.#batches.hasKeyRuns = false;
+        if (this.#options.isOrdered) this.#send({ kind: "info", message: lacksKeyRuns });
+        return [];
+      }
+      if (this.#ahead && refuses(error, "ahead")) {
         this.#ahead.stopAsking();
         this.#request!.max = 0;
         return [];
@@ -380,14 +431,24 @@ export class Leases implements Neighbour {
     request.max = max;
     const ahead = max - freeSlots || undefined;
     const lease = leaseMillis && `${leaseMillis}ms`;
-    const query = { group, worker, max, ahead, lease, must_exist: mustExist || undefined };
+    const query = {
+      group,
+      worker,
+      max,
+      ahead,
+      lease,
+      must_exist: mustExist || undefined,
+      key_runs: this.#batches?.hasKeyRuns || undefined,
+    };
     const version = this.#version();
     const headers = { ...this.#headers };
     if (version) headers["mortarmq-worker-version"] = encodeURIComponent(version);
     const shared = { idempotencyKey: request.id, headers, signal };
-    let items = this.#kept.length > 0 ? await this.#ackAndReceive(query, shared) : undefined;
-    const waitMillis = items || freeSlots === 0 ? 0 : waitMillisMax;
-    if (!items) {
+    let answer = this.#kept.length > 0 ? await this.#ackAndReceive(query, shared) : undefined;
+    const hint = this.#hint?.onAnswer(answer?.items.length === max);
+    if (hint) this.#send({ kind: "info", message: hint });
+    const waitMillis = answer || freeSlots === 0 ? 0 : waitMillisMax;
+    if (!answer) {
       this.#sendKept();
       // The short timeout only brings an outage into the log soon.
       const call = {
@@ -398,12 +459,9 @@ export class Leases implements Neighbour {
         timeoutMillis: 3000,
         answerMillis: waitMillis + pollAnswerMillis,
       };
-      ({ items } = await this.#transport.call<{ items: Delivery[] }>(
-        "POST",
-        `${path}/receive`,
-        call,
-      ));
+      answer = await this.#transport.call<Received>("POST", `${path}/receive`, call);
     }
+    let { items } = answer;
     this.#request = undefined;
     this.#ahead?.onAnswer(items, freeSlots);
     if (items.length === 0) return items;
@@ -416,8 +474,9 @@ export class Leases implements Neighbour {
       this.#leases.size > 0 ? this.#renewAt : Infinity,
       since + this.#renewMillis(),
     );
-    this.#running += items.length;
     if (version !== undefined) for (const d of items) d.version = version;
+    if (this.#batches) items = this.#batches.bundle(items, answer.more);
+    this.#running += items.length;
     this.#leases = freshIfEmpty(this.#leases);
     for (const d of items) {
       this.#leases.set(d.receipt, {
@@ -426,6 +485,8 @@ export class Leases implements Neighbour {
         heldUntil: since + d.lease_ms,
         state: "running",
         mayWait: d.may_wait,
+        events: d.events,
+        isDrained: d.isDrained,
       });
     }
     // The answer may have been under way for so long that another worker has the jobs.
@@ -440,12 +501,15 @@ export class Leases implements Neighbour {
   async #ackAndReceive(
     next: object,
     shared: { idempotencyKey: string; headers: Record<string, string>; signal: AbortSignal },
-  ): Promise<Delivery[] | undefined> {
-    const [batch = [], ...others] = toBatches(this.#kept.splice(0));
+  ): Promise<Received | undefined> {
+    const kept = this.#kept.splice(0);
+    // The events of one batch can fill a request.
+    const [batch = [], ...others] = this.#batches ? kept.map((each) => [each]) : toBatches(kept);
+    const receipts = this.#batches && this.#receiptsOf(batch[0]!.receipt);
     if (others.length > 0) this.#settleApart(others.flat());
     const call = {
-      expect: batch.length,
-      body: settleBody(batch, next),
+      expect: (receipts ?? batch).length,
+      body: receipts ? { receipts, next } : settleBody(batch, next),
       ...shared,
       headers: { ...shared.headers, ...settleHeaders(batch) },
       timeoutMillis: 1,
@@ -453,11 +517,16 @@ export class Leases implements Neighbour {
       onUnknown: () => this.#noteUnknown(batch),
     };
     const answer = await this.#transport
-      .call<Outcomes & { next?: Delivery[] }>("POST", `${this.#options.path}/ack`, call)
+      .call<Outcomes & { next?: Delivery[]; next_more?: boolean }>(
+        "POST",
+        `${this.#options.path}/ack`,
+        call,
+      )
       .catch(() => undefined);
 
     const failed: Outcome[] = [];
-    for (const [i, outcome] of batch.entries()) {
+    const isMixed = receipts && answer?.items.some(({ error }) => error);
+    for (const [i, outcome] of (isMixed ? this.#unbundle(batch[0]!) : batch).entries()) {
       const error = answer?.items[i]!.error;
       if (error && mayHaveWorked(error)) this.#noteUnknown([outcome]);
       if (!answer || error) failed.push(outcome);
@@ -465,7 +534,19 @@ export class Leases implements Neighbour {
     }
     this.#settleApart(failed);
     if (!answer?.next && !shared.signal.aborted) this.#apartUntil = performance.now() + apartMillis;
-    return answer?.next;
+    return answer?.next && { items: answer.next, more: answer.next_more };
+  }
+
+  #receiptsOf(batch: string): string[] {
+    return this.#leases.get(batch)!.events!.map(({ receipt }) => receipt);
+  }
+
+  /** Gives each event of a batch a lease record and an outcome of its own. */
+  #unbundle(outcome: Outcome): Outcome[] {
+    const { events, ...lease } = this.#leases.get(outcome.receipt)!;
+    if (!events) return [outcome];
+    for (const { receipt, job } of events) this.#leases.set(receipt, { ...lease, job });
+    return outcome.members ?? events.map(({ receipt }) => ({ receipt, nack: outcome.nack }));
   }
 
   /** Lets the kept acks, and later ones, go by themselves. */
@@ -484,7 +565,7 @@ export class Leases implements Neighbour {
   async #confirm(deliveries: Delivery[], signal: AbortSignal): Promise<Delivery[]> {
     this.#sendKept();
     const receipts = deliveries.map((d) => d.receipt);
-    while (!signal.aborted && !(await this.#renew(receipts, signal))) await sleep(100);
+    while (!signal.aborted && !(await this.#renewAll(receipts, signal))) await sleep(100);
     const isOurs = (d: Delivery) => this.#leases.get(d.receipt)?.state === "running";
     this.#release(deliveries.filter((d) => !isOurs(d)));
     return deliveries.filter(isOurs);
@@ -579,9 +660,7 @@ export class Leases implements Neighbour {
     if (this.#lastRenewal.pending) this.#transport.moveOn();
     const renewal = { pending: true };
     this.#lastRenewal = renewal;
-    const requests = [];
-    while (receipts.length > 0) requests.push(this.#renew(receipts.splice(0, extendsMax)));
-    void Promise.all(requests).then(() => (renewal.pending = false));
+    void this.#renewAll(receipts, this.#ending.signal).then(() => (renewal.pending = false));
   }
 
   #note(report: Extract<Command, { receipt: string }>): void {
@@ -625,10 +704,23 @@ export class Leases implements Neighbour {
   }
 
   /** Reports whether a broker has answered for every receipt. */
-  async #renew(receipts: string[], signal: AbortSignal = this.#ending.signal): Promise<boolean> {
-    const toBody = (part: string[]) => ({ receipts: part, lease: `${this.#leaseMillis}ms` });
+  async #renewAll(receipts: string[], signal: AbortSignal): Promise<boolean> {
+    const all = receipts.flatMap((record): Renewal[] => {
+      const events = this.#leases.get(record)?.events ?? [{ receipt: record }];
+      return events.map(({ receipt }) => ({ receipt, record }));
+    });
+    const requests = [];
+    while (all.length > 0) requests.push(this.#renew(all.splice(0, extendsMax), signal));
+    return (await Promise.all(requests)).every(Boolean);
+  }
+
+  async #renew(renewals: Renewal[], signal: AbortSignal): Promise<boolean> {
+    const toBody = (part: Renewal[]) => ({
+      receipts: part.map(({ receipt }) => receipt),
+      lease: `${this.#leaseMillis}ms`,
+    });
     const heldUntil = performance.now() + this.#leaseMillis;
-    const errors = await this.#post("extend", receipts, toBody, {
+    const errors = await this.#post("extend", renewals, toBody, {
       timeoutMillis: this.#renewMillis(),
       answerMillis: 8000,
       signal,
@@ -637,12 +729,14 @@ export class Leases implements Neighbour {
     if (errors.includes(undefined)) this.#renewals++;
     // A worker whose slots are busy does not poll.
     if (errors.some((error) => !(error instanceof UnavailableError))) this.#noteContact(true);
-    for (const [i, receipt] of receipts.entries()) {
+    for (const [i, { record: receipt }] of renewals.entries()) {
       const lease = this.#leases.get(receipt);
       const error = errors[i];
       if (lease) noteRenewal(lease, heldUntil, error);
       if (!error || (lease?.state !== "running" && lease?.state !== "cancelled")) continue;
       if (error.code === "JOB_CANCELLED") {
+        // The cancel of one event must not stop the others of its batch.
+        if (lease.events) continue;
         if (lease.state === "running") {
           this.#send({
             kind: "abort",
@@ -671,17 +765,20 @@ export class Leases implements Neighbour {
 
   #accept(outcomes: Outcome[]): void {
     this.#running -= outcomes.length;
+    if (this.#batches) outcomes = outcomes.flatMap((outcome) => this.#endBatch(outcome));
     const unseen: Outcome[] = [];
     for (const outcome of outcomes) {
       const lease = this.#leases.get(outcome.receipt)!;
       lease.isWatched = outcome.isWatched;
+      this.#hint?.onEnded(performance.now() - lease.since);
       if (lease.state === "lost" || outcome.suspended) {
         this.#forget(outcome.receipt, { release: true });
       } else {
         lease.state = "settling";
         if (lease.log) outcome.log = lease.log.text;
         // The ack of a last attempt must not wait for held jobs, because one may kill the worker.
-        const mayKeep = !outcome.nack && (lease.mayWait || !this.#ahead?.held);
+        const mayWait = this.#batches ? lease.events : lease.mayWait || !this.#ahead?.held;
+        const mayKeep = !outcome.nack && mayWait;
         if (outcome.nack?.unseen) unseen.push(outcome);
         else if (this.#keepsAcks && mayKeep) this.#kept.push(outcome);
         else this.#outcomes.push(outcome);
@@ -692,17 +789,31 @@ export class Leases implements Neighbour {
     void this.#settleAll();
   }
 
+  #endBatch(outcome: Outcome): Outcome[] {
+    this.#batches!.onEnded(this.#leases.get(outcome.receipt)!.isDrained, outcome.pauseMillis);
+    return outcome.members ? this.#unbundle(outcome) : [outcome];
+  }
+
   /** Outcomes gather while a round of requests is under way. */
   async #settleAll(): Promise<void> {
     if (this.#settling) return;
     this.#settling = true;
     while (this.#outcomes.length > 0 && !this.#ending.signal.aborted) {
-      const batches = toBatches(this.#outcomes.splice(0));
+      const batches = toBatches(this.#takeRound());
       while (batches.length > 0) {
         await Promise.all(batches.splice(0, settlesAtOnce).map((batch) => this.#settle(batch)));
       }
     }
     this.#settling = false;
+  }
+
+  /** The acks of a batch follow its nacks, so that the broker does not take the worker for broken. */
+  #takeRound(): Outcome[] {
+    if (!this.#batches) return this.#outcomes.splice(0);
+    const all = this.#outcomes.splice(0).flatMap((outcome) => this.#unbundle(outcome));
+    if (!all.some(({ nack }) => nack)) return all;
+    this.#outcomes = all.filter(({ nack }) => !nack);
+    return all.filter(({ nack }) => nack);
   }
 
   async #settle(batch: Outcome[]): Promise<void> {
@@ -915,8 +1026,10 @@ function noteRenewal(lease: Lease, heldUntil: number, error: MortarMQError | und
 }
 
 /** During an upgrade, a receive can reach a node that is older than the last one. */
-function refusesAhead(error: unknown): boolean {
-  return error instanceof MortarMQError && error.message.includes('unknown parameter "ahead"');
+function refuses(error: unknown, parameter: string): boolean {
+  return (
+    error instanceof MortarMQError && error.message.includes(`unknown parameter "${parameter}"`)
+  );
 }
 
 function settleHeaders(batch: Outcome[]): Call["headers"] {

@@ -14,7 +14,7 @@ import { Session, type Host, type ReplayOptions, type TestControl } from "../wor
 import type { RetriedStep, Store } from "../workflows/store.js";
 import { TypedValue } from "../workflows/values.js";
 import { Workflow } from "../workflows/workflow.js";
-import { Job, type JobLink } from "./job.js";
+import { BatchCall, Job, type JobLink } from "./job.js";
 import { uncaptured, type LogContext } from "./job-log.js";
 import type { Outcome } from "./leases.js";
 import { RecordedStart } from "./once.js";
@@ -128,6 +128,7 @@ export class Run implements JobLink, Host, LogContext {
   readonly controller = new AbortController();
   /** As the controller's signal says, which is slow to read. */
   reason: MortarMQError | undefined;
+  readonly batch: BatchCall | undefined;
   workflow: Workflow | undefined;
   timeout: Timeout | undefined;
   clock: RunClock | undefined;
@@ -153,6 +154,7 @@ export class Run implements JobLink, Host, LogContext {
     this.#attempt = attempt;
     this.#program = program;
     this.#log = log;
+    this.batch = attempt.delivery.events && new BatchCall();
     this.job = new Job(attempt.delivery, this);
     this.options = program.runOptions?.(this.job.task) ?? {};
   }

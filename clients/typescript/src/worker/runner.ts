@@ -192,7 +192,10 @@ export class Runner implements Executor {
       if (error instanceof Diverged && error.hint && !run.reason) {
         return this.#runAgain(attempt, run, error.hint);
       }
-      outcome = { receipt, nack: this.#onFailure(delivery, run, error) };
+      // The failure of a call with a single event is that event's own.
+      const [event, ...others] = run.batch?.called ?? [];
+      const subject = event && others.length === 0 ? { ...event, task: delivery.task } : delivery;
+      outcome = { receipt, nack: this.#onFailure(subject, run, error) };
       outcome.isLast = run.job.isLastAttempt;
       if (this.hasCallbacks) attempt.end = { json: run.job.text(), error: run.reason ?? error };
       if (attempt.start && !outcome.nack!.reject) await this.#allowRepeat(attempt, run, error);
@@ -202,6 +205,7 @@ export class Runner implements Executor {
         await refundEstimate(this.#program.store(run.queue), delivery, run.strictness);
       }
     }
+    if (run.batch) this.#judgeEvents(delivery, run, outcome);
     if (
       run.workflow?.stepBegan &&
       outcome.nack &&
@@ -221,6 +225,18 @@ export class Runner implements Executor {
     run.flush();
     this.#runs.delete(attempt);
     owner.finish(outcome);
+  }
+
+  /** Adds the events of a batch's call that have ended in a way of their own. */
+  #judgeEvents({ events, task }: Delivery, run: Run, outcome: Outcome): void {
+    const { uncalled, failed } = run.batch!;
+    const nackOf = (at: number, error: unknown) =>
+      this.#onFailure({ ...events![at]!, task }, run, error)!;
+    outcome.uncalled = [...uncalled].map(([at, error]) => [at, error && nackOf(at, error)]);
+    // After an error, the events run again in smaller calls.
+    if (outcome.nack) return;
+    const inOrder = [...failed].toSorted(([a], [b]) => a - b);
+    outcome.failed = inOrder.map(([at, error]) => [at, nackOf(at, error)]);
   }
 
   /** Lets a job with `atMostOnce` run again, unless its run was interrupted. */
@@ -288,7 +304,7 @@ export class Runner implements Executor {
   /** Logs what a handler has thrown, and returns what the broker is told. */
   #onFailure(
     delivery: Delivery,
-    { reason, job, workflow, strictness }: Run,
+    { reason, job, workflow, strictness, batch }: Run,
     error: unknown,
   ): Outcome["nack"] {
     const text = describe(error);
@@ -319,11 +335,14 @@ export class Runner implements Executor {
     }
     const failed = `${labelOf(delivery)} has failed in attempt ${delivery.attempt}`;
     const isFree = isFreeRetry(error);
-    const isLast = decisive instanceof Reject || (job.isLastAttempt && !isFree);
-    if (isLast) this.#log.error(failed, error);
+    const isLastTry = batch ? isLastAttempt(delivery) : job.isLastAttempt;
+    const isLast = decisive instanceof Reject || (isLastTry && !isFree);
+    // The error of a call with several events is not yet that of any event.
+    const isOwn = !delivery.events;
+    if (isLast && isOwn) this.#log.error(failed, error);
     const full = reason ? `${reason.message}\n${text}` : text;
     const asked = decisive instanceof RetryLater ? decisive : undefined;
-    if (!isLast && !asked) this.#log.warn(`${failed}: ${text}`);
+    if (!isLast && !asked && isOwn) this.#log.warn(`${failed}: ${text}`);
     if (decisive instanceof Reject) return { text: full, reject: true };
     // The first failure ends the run, but the next run also retries the steps that failed after it.
     const later = workflow?.retryLater ?? asked;

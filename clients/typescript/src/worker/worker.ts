@@ -7,12 +7,15 @@ import { Log, type Logger } from "../common/log.js";
 import { checkCount, checkFlag, checkOptions, checkOrder } from "../common/options.js";
 import { freshIfEmpty } from "../common/fresh-if-empty.js";
 import { groupTail, queuePath, type Transport } from "../transport/transport.js";
+import { Batch } from "./batch.js";
+import type { BatchPlan } from "./batch-intake.js";
 import { healthOf, type Health, type Unready } from "./health.js";
 import type { Command, LeaseHost, Notice, Outcome } from "./leases.js";
 import { interrupted } from "./once.js";
 import type { AbortCode, Attempt, Owner } from "./run.js";
 import type { Executor } from "./runner.js";
 import { closeOnSignals } from "./signals.js";
+import { Streak } from "./split.js";
 import { Thread } from "./thread.js";
 
 export interface WorkerOptions {
@@ -40,11 +43,14 @@ export interface WorkerOptions {
   logger?: Logger | Pick<Logger, "warn">;
 }
 
-/** What a Worker needs to know of its subscriber. */
-interface SubscriberPlan {
-  topic: string;
+/** What an app declares about the queue or the subscriber of a Worker. */
+interface Declaration {
+  order?: "key";
+  /** Only a subscriber has these. */
+  topic?: string;
   /** It can only lower the worker's own. */
-  concurrency: number | undefined;
+  concurrency?: number;
+  batch?: BatchPlan;
 }
 
 // A handler gets this long to react to its signal, when the grace has ended.
@@ -100,6 +106,10 @@ export class Worker {
   readonly #owner: Owner;
   readonly #log: Log;
   readonly #graceMillis: number;
+  readonly #isOrdered: boolean;
+  /** By receipt. Each has one call among the attempts. */
+  readonly #batches = new Map<string, Batch>();
+  readonly #streak = new Streak();
   readonly #send: (command: Command) => void;
   /** By receipt: the jobs that have no outcome yet. */
   #attempts = new Map<string, Attempt>();
@@ -114,16 +124,16 @@ export class Worker {
   /** It runs once the group is known to exist. */
   #reviewOrder: (() => Promise<void>) | undefined;
 
-  /** With `subscriber`, it works the subscriber that is named `queue`. */
+  /** With a declared `topic`, it works the subscriber that is named `queue`. */
   constructor(
     transport: Transport,
     queue: string,
     executor: (log: Log) => Executor,
     options: WorkerOptions,
     version?: string,
-    subscriber?: SubscriberPlan,
+    declared: Declaration = {},
   ) {
-    const topic = subscriber?.topic;
+    const { topic } = declared;
     const {
       group,
       order,
@@ -136,6 +146,7 @@ export class Worker {
     checkOptions("work", options, workerOptions, (message) => this.#log.warn(message));
     this.#transport = transport;
     this.#graceMillis = graceMillis;
+    this.#isOrdered = Boolean(group ? order : declared.order);
     this.#executor = executor(this.#log);
     this.#owner = {
       queue,
@@ -168,10 +179,12 @@ export class Worker {
         mustExist: topic !== undefined,
         worker: name,
         version,
-        concurrency: Math.min(concurrency, subscriber?.concurrency ?? Infinity),
+        concurrency: Math.min(concurrency, declared.concurrency ?? Infinity),
         slots: concurrency,
         workAhead,
         leaseMillis,
+        batch: declared.batch,
+        isOrdered: this.#isOrdered,
       },
       (error) => {
         for (const attempt of this.#attempts.values()) {
@@ -232,14 +245,7 @@ export class Worker {
       for (const delivery of notice.deliveries) delivery.hasLargeChunks = hasLargeChunks;
       if (this.#origin)
         for (const delivery of notice.deliveries) Object.assign(delivery, this.#origin);
-      const attempts = notice.deliveries.map((delivery) => ({
-        delivery,
-        owner: this.#owner,
-        aborted: false,
-      }));
-      this.#attempts = freshIfEmpty(this.#attempts);
-      for (const attempt of attempts) this.#attempts.set(attempt.delivery.receipt, attempt);
-      this.#executor.start(attempts);
+      this.#start(notice.deliveries.map((each) => (each.events ? this.#beginBatch(each) : each)));
     } else if (notice.kind === "abort") {
       const attempt = this.#attempts.get(notice.receipt);
       if (attempt) this.#abort(attempt, notice.code, notice.message);
@@ -256,6 +262,8 @@ export class Worker {
       }
     } else if (notice.kind === "warning") {
       this.#log.warn(notice.message);
+    } else if (notice.kind === "info") {
+      this.#log.write("info", notice.message);
     } else if (notice.kind === "error") {
       this.#log.error(notice.message, fromWire(notice.error, notice.error.status));
     } else if (notice.kind === "stopped") {
@@ -264,6 +272,38 @@ export class Worker {
       this.#state = "stopped";
       this.#flush();
     }
+  }
+
+  #start(deliveries: Delivery[]): void {
+    const attempts = deliveries.map((delivery) => this.#attemptOf(delivery));
+    this.#attempts = freshIfEmpty(this.#attempts);
+    for (const attempt of attempts) this.#attempts.set(attempt.delivery.receipt, attempt);
+    this.#executor.start(attempts);
+  }
+
+  #attemptOf(delivery: Delivery): Attempt {
+    return { delivery, owner: this.#owner, aborted: false };
+  }
+
+  /** Returns the delivery of the first call. */
+  #beginBatch(delivery: Delivery): Delivery {
+    const batch = new Batch(delivery, this.#isOrdered, this.#streak, this.#log);
+    this.#batches.set(delivery.receipt, batch);
+    return batch.next()!;
+  }
+
+  /** Takes the outcome of a call, and starts the next one or ends the batch. */
+  #continueBatch(batch: Batch, { aborted }: Attempt, ofCall: Outcome): void {
+    batch.report(ofCall, this.#state === "working" && !aborted);
+    const next = batch.next();
+    if (next) return this.#start([next]);
+    this.#batches.delete(ofCall.receipt);
+    const { hasCallbacks } = this.#executor;
+    const outcome = batch.outcome(hasCallbacks);
+    for (const [index, member] of hasCallbacks ? outcome.members!.entries() : []) {
+      this.#watch(this.#attemptOf(batch.deliveryAt(index)), member);
+    }
+    this.#settle(outcome);
   }
 
   #abort(attempt: Attempt, code: AbortCode, message: string): void {
@@ -278,16 +318,26 @@ export class Worker {
     const attempt = this.#attempts.get(receipt);
     if (!attempt) return; // it was given back
     this.#attempts.delete(receipt);
+    if (attempt.delivery.events) {
+      return this.#continueBatch(this.#batches.get(receipt)!, attempt, outcome);
+    }
     // Its next worker would find it interrupted, but only after a backoff and without the cause.
     if (attempt.isUnrepeatable && nack && !nack.reject) {
       const text = `${interrupted}: ${nack.text ?? "its worker has stopped"}`;
       this.#log.error(`${labelOf(attempt.delivery)} is dead`, new Error(text));
       outcome.nack = { text, reject: true };
     }
-    if (this.#executor.hasCallbacks) {
-      outcome.isWatched = true;
-      this.#unsettled.set(receipt, { attempt, outcome });
-    }
+    if (this.#executor.hasCallbacks) this.#watch(attempt, outcome);
+    this.#settle(outcome);
+  }
+
+  /** Asks for the broker's answer to an outcome, for the app's callbacks. */
+  #watch(attempt: Attempt, outcome: Outcome): void {
+    outcome.isWatched = true;
+    this.#unsettled.set(outcome.receipt, { attempt, outcome });
+  }
+
+  #settle(outcome: Outcome): void {
     this.#outcomes.push(outcome);
     // No other outcome can join the last one. But a handler of this process may have left a
     // rejection unhandled, which must end the process before its job is acknowledged.

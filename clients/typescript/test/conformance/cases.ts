@@ -57,6 +57,7 @@ const statement = z.discriminatedUnion("verb", [
   line("effect", text, guard),
   line("sleep", z.number(), guard),
   line("fail", text, guard),
+  line("fail_event", text, guard),
   line("fail_permanently", text, guard),
   line("reject", text, guard),
   line("decline", text, guard),
@@ -138,10 +139,13 @@ const event = z.discriminatedUnion("verb", [
     do: body,
     kinds: names,
     without_sync: flag,
+    batch: flag,
+    quiet: flag,
   }),
   line("other_app", text, { ...common, subscribes: text }),
   line("owner", text, { ...common, value: text }),
   line("start_worker", z.null(), common),
+  line("emit_many", z.array(orderEvent), { ...common, value: z.number() }),
   line("emit_raw", text, { ...common, options: words.default({}) }),
   line("retry_now", text, { ...common, value: z.number() }),
   line("pause_subscriber", text, common),
@@ -238,7 +242,7 @@ export type Words = z.infer<typeof words>;
 
 export const cases = new Map<string, Case>();
 const files = readdirSync(new URL("cases", suite)).map((file) => `cases/${file}`);
-for (const file of [...files, "subscribers.yaml"]) {
+for (const file of [...files, "subscribers.yaml", "batches.yaml"]) {
   for (const [name, each] of Object.entries(read(file, oneCase))) {
     const title = `${basename(file, ".yaml")}: ${name}`;
     cases.set(title, each);

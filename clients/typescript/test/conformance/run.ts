@@ -7,6 +7,7 @@ import {
   Reject,
   RetryLater,
   StepFailed,
+  type BatchEvent,
   type Child,
   type Job,
   type Task,
@@ -48,12 +49,15 @@ export class Run {
   readonly #variables: Words;
   readonly #children = new Map<string, Child>();
   readonly #writers = new Map<string, Job["write"]>();
+  readonly #event: BatchEvent<unknown> | undefined;
   #caught: unknown;
 
-  constructor(world: Surroundings, job: Job, variables: Words) {
+  constructor(world: Surroundings, job: Job, variables: Words, event?: BatchEvent<unknown>) {
+    this.#event = event;
     this.#world = world;
     this.#job = job;
-    const { key, priority, maxAttempts, headers, workflowId } = job;
+    const { priority, maxAttempts, workflowId } = job;
+    const { key, headers } = event ?? job;
     const workflow = world.labels.get(workflowId);
     this.#variables = {
       ...variables,
@@ -153,6 +157,8 @@ export class Run {
         return sleep(s.subject, null, { signal: job.signal });
       case "fail":
         throw new Error(this.#expand(s.subject));
+      case "fail_event":
+        return this.#event!.fail(new Error(s.subject));
       case "fail_permanently":
         throw new Gone(this.#expand(s.subject));
       case "reject":

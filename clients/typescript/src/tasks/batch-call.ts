@@ -1,0 +1,76 @@
+// One call of a batch subscriber's handler.
+import { decisiveOf, Reject } from "../common/control.js";
+import { isLastAttempt, type Delivery } from "../common/delivery.js";
+import { invalid } from "../common/errors.js";
+import { describe } from "../common/log.js";
+import { decodeHeaders, decodeKey, eventIdHeader, Payload } from "../common/payload.js";
+import { isPromise } from "../common/schema.js";
+import { batchOf, deliveryOf, isRejected, type Job } from "../worker/job.js";
+import type { EventReader } from "./event-reader.js";
+import { reportFailure } from "./telemetry.js";
+
+/** One event of a batch. */
+export interface BatchEvent<Value> {
+  /** What the schema has made of its JSON. */
+  readonly value: Value;
+  /** It stays the same through retries and replays, so deduplicate by it. */
+  readonly id: string;
+  /** A Buffer only if it is not UTF-8. */
+  readonly key: string | Buffer;
+  readonly headers: Record<string, string>;
+  /**
+   * Fails this event once the handler has returned, while the others are acknowledged. With
+   * `order: "key"`, the later events of its key come again too, so the handler should skip them.
+   *
+   * @param error - It counts as if a plain subscriber had thrown it.
+   */
+  fail(error: unknown): void;
+}
+
+/** Checks the events of a job, and calls the handler with the valid ones, if there are any. */
+export async function callWithEvents(
+  job: Job,
+  reader: EventReader,
+  isOrdered: boolean,
+  handler: (events: BatchEvent<unknown>[]) => unknown,
+): Promise<void> {
+  const { called, uncalled, failed } = batchOf(job)!;
+  const deliveries = deliveryOf(job).events!;
+  const events: BatchEvent<unknown>[] = [];
+  const blockedKeys = new Set<string>();
+  let hasEnded = false;
+  for (const [at, delivery] of deliveries.entries()) {
+    if (blockedKeys.size > 0 && blockedKeys.has(delivery.key)) continue;
+    const checked = reader.read(new Payload(delivery.value, delivery.value_encoding));
+    const { args: value, problem, isIgnored } = isPromise(checked) ? await checked : checked;
+    const headers = decodeHeaders(delivery);
+    const id = headers[eventIdHeader] || delivery.job;
+    if (isIgnored) {
+      uncalled.set(at, null);
+    } else if (problem !== undefined) {
+      uncalled.set(at, invalid(`${job.task} refuses the event ${id}: ${problem}`));
+      if (isOrdered && delivery.key) blockedKeys.add(delivery.key);
+    } else {
+      const fail = (error: unknown) => {
+        if (!hasEnded) return void failed.set(at, error);
+        job.log.warn(`fail is ignored after the handler's end, so await it: ${describe(error)}`);
+      };
+      events.push({ value, id, key: decodeKey(delivery), headers, fail });
+      called.push(delivery);
+    }
+  }
+  for (const [at, error] of uncalled) if (error) reportIfDead(job, deliveries[at]!, error);
+  try {
+    if (events.length > 0) await handler(events);
+  } finally {
+    hasEnded = true;
+  }
+  for (const [at, error] of failed) reportIfDead(job, deliveries[at]!, error);
+}
+
+/** No middleware sees the error of a single event, so this tells the app's error tracker. */
+function reportIfDead(job: Job, event: Delivery, error: unknown): void {
+  const isDead =
+    isLastAttempt(event) || decisiveOf(error) instanceof Reject || isRejected(job, error);
+  if (isDead) reportFailure({ id: event.job, task: job.task, queue: job.queue }, error);
+}

@@ -1,0 +1,74 @@
+import { bundle, isLastAttempt, labelOf, type Delivery } from "../common/delivery.js";
+import { shorten, type Log } from "../common/log.js";
+import type { Outcome } from "./leases.js";
+import { Split, type Streak } from "./split.js";
+
+/**
+ * One batch in its worker, from its delivery to its outcome. Each call is an attempt of its own for
+ * the executor, so an error, a timeout and a crashed process all split the batch in the same way.
+ */
+export class Batch {
+  readonly #delivery: Delivery;
+  readonly #split: Split;
+  readonly #log: Log;
+  #calls = 0;
+
+  constructor(
+    delivery: Delivery,
+    isOrdered: boolean,
+    streak: Streak,
+    log: Log,
+    random = Math.random,
+  ) {
+    this.#delivery = delivery;
+    this.#split = new Split(delivery, isOrdered, streak, random);
+    this.#log = log;
+  }
+
+  /** Returns the delivery of the next call, or undefined when the batch has its outcome. */
+  next(): Delivery | undefined {
+    const events = this.#split.next();
+    if (!events) return undefined;
+    this.#calls++;
+    return { ...this.#delivery, ...bundle(events), receipt: this.#delivery.receipt };
+  }
+
+  /** Takes the outcome of a call. Unless the batch `mayContinue`, its other events are given back. */
+  report(outcome: Outcome, mayContinue: boolean): void {
+    const split = this.#split;
+    const wasOutage = split.isOutage;
+    split.report(outcome);
+    // The errors of the halves are left out, because each failing event will show its own.
+    if (this.#calls === 1 && !outcome.nack?.delay && split.ends.includes(undefined)) {
+      const [cause = ""] = String(outcome.nack?.text).split("\n");
+      this.#log.warn(`${labelOf(this.#delivery)} has failed, and is split: ${shorten(cause, 400)}`);
+    }
+    if (split.isOutage && !wasOutage) {
+      const pause = split.pauseMillis && `, and receives none for ${split.pauseMillis / 1000} s`;
+      this.#log.warn(
+        "several events have failed alone and none has succeeded, as in an outage. So the worker " +
+          `leaves the rest of the batch to its retries${pause || ""}`,
+      );
+    }
+    if (!mayContinue) split.releaseRest();
+  }
+
+  /** It has `members` unless all events are acknowledged, and the caller does not need them. */
+  outcome(needsMembers: boolean): Outcome {
+    const { receipt, events } = this.#delivery;
+    const { ends, pauseMillis } = this.#split;
+    if (!needsMembers && ends.every((end) => end === null)) return { receipt };
+    const members = events!.map((event, index) => ({
+      receipt: event.receipt,
+      nack: ends[index] ?? undefined,
+      isLast: isLastAttempt(event),
+    }));
+    return { receipt, members, pauseMillis };
+  }
+
+  /** Returns the delivery that a plain subscriber would have got for one event. */
+  deliveryAt(index: number): Delivery {
+    const { events, group, topic, task } = this.#delivery;
+    return { ...events![index]!, group, topic, task };
+  }
+}

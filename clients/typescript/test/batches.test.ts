@@ -1,0 +1,295 @@
+// Batch subscribers: what the conformance suite and the model of split.test.ts cannot show.
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { App, Reject, type BatchEvent, type Job } from "mortarmq";
+import { command, pathOf } from "./command.js";
+import { call, earliest, service } from "./events.js";
+import { broker, newQueue, proxy, slow, until } from "./helpers.js";
+
+type Events = BatchEvent<{ id: number }>[];
+
+const range = (count: number) => Array.from({ length: count }, (_, id) => ({ id }));
+const idsOf = (events: Events) => events.map(({ value }) => value.id);
+
+test("a backlog takes one request for each batch, and one call at a time", async (t) => {
+  const { url, counts } = await proxy(t);
+  const { orders, start } = service(undefined, { url });
+  const sizes: number[] = [];
+  let running = 0;
+  const store = orders.batchSubscriber("store", { ...earliest, size: 1024 }, async (events) => {
+    sizes.push(events.length * ++running);
+    await sleep(5);
+    running--;
+  });
+  await orders.publishMany(range(3072));
+  start(t, undefined, { concurrency: 8, workAhead: true });
+  await until(async () => sizes.length > 0 && (await store.lag()) === 0);
+  assert.deepEqual([sizes, counts.ack], [[1024, 1024, 1024], 3]);
+});
+
+test("with a higher concurrency, calls run at once and each key keeps its order", async (t) => {
+  const { orders, start } = service();
+  const seen: number[][] = [[], [], []];
+  let running = 0;
+  let most = 0;
+  const options = { ...earliest, order: "key", size: 10, concurrency: 2, backoff: 0 } as const;
+  const failed = new Set<number>();
+  orders.batchSubscriber("store", options, async (events) => {
+    most = Math.max(most, ++running);
+    await sleep(5);
+    running--;
+    const bad = idsOf(events).find((id) => id % 17 === 0 && !failed.has(id));
+    if (bad !== undefined && events.length === 1) failed.add(bad);
+    if (bad !== undefined) throw new Error("not yet");
+    for (const id of idsOf(events)) seen[id % 3]!.push(id);
+  });
+  await orders.publishMany(range(150), ({ id }) => ({ key: `k${id % 3}` }));
+  start(t, undefined, { concurrency: 8 });
+  await until(() => seen.flat().length === 150);
+  assert.deepEqual(
+    seen,
+    [0, 1, 2].map((key) => range(50).map(({ id }) => 3 * id + key)),
+  );
+  assert.equal(most, 2);
+});
+
+test("an interval follows only a batch that took all there was, and holds no lease", async (t) => {
+  const { app, name, start } = service();
+  const blobs = app.topic<{ text: string }>(`${name}-blobs`);
+  const sizes: number[] = [];
+  const options = { ...earliest, size: 10, interval: "1h" };
+  const store = blobs.batchSubscriber("store", options, (events) => sizes.push(events.length));
+  // The limit on the bytes of a response cuts the first batches short.
+  await blobs.publishMany(range(25).map(({ id }) => ({ text: "x".repeat(id < 8 ? 600_000 : 1) })));
+  const worker = start(t);
+  await until(async () => sizes.length > 0 && (await store.lag()) === 0);
+  assert.ok(sizes[0]! < 8 && sizes.includes(10) && sizes.at(-1)! < 10, sizes.join());
+  await blobs.publish({ text: "later" });
+  await sleep(100);
+  const group = await call("GET", blobs.name, `/groups/${encodeURIComponent(store.name)}`);
+  assert.match(JSON.stringify(group), /"lag":1,.*"in_flight":0,/);
+  await worker.close();
+});
+
+test("an outage pauses the worker, and a success ends that", async (t) => {
+  const { orders, warnings, start } = service();
+  const stored = new Set<number>();
+  const store = orders.batchSubscriber("store", { ...earliest, backoff: 100 }, (events) => {
+    if (!warnings.join().includes("receives none for 1 s")) throw new Error("no database");
+    for (const id of idsOf(events)) stored.add(id);
+  });
+  await orders.publishMany(range(300));
+  start(t);
+  await until(async () => stored.size === 300 && (await store.lag()) === 0);
+  assert.match(warnings[0]!, /a batch of 100 events .* is split: Error: no database$/);
+  assert.equal(warnings.length, 5, "the batch, three events and the outage");
+});
+
+test("a batch keeps its leases, and is split only when its timed-out call has ended", async (t) => {
+  const { orders, start } = service();
+  const log: string[] = [];
+  const options = { ...earliest, size: 300, timeout: 100, attempts: 1 };
+  const store = orders.batchSubscriber("store", options, async (events, { signal }) => {
+    log.push(`begin ${events.length}`);
+    if (events.length === 300) await sleep(1300).finally(() => log.push("end"));
+    signal.throwIfAborted();
+  });
+  await orders.publishMany(range(300));
+  start(t, undefined, { lease: 800 });
+  await until(async () => log.length > 0 && (await store.lag()) === 0);
+  assert.deepEqual([log, await store.dead()], [["begin 300", "end", "begin 150", "begin 150"], []]);
+});
+
+test("a stop finishes the running call, and gives the other events back", async (t) => {
+  const { orders, start } = service();
+  const calls: number[][] = [];
+  const store = orders.batchSubscriber("store", { ...earliest, attempts: 1 }, async (events) => {
+    if (calls.push(idsOf(events)) === 1) throw new Error("too many");
+    void worker.close();
+    await sleep(50);
+  });
+  await orders.publishMany(range(4));
+  const worker = start(t);
+  await worker.closed;
+  assert.deepEqual([calls.slice(1), await store.lag(), await store.dead()], [[[0, 1]], 2, []]);
+});
+
+test("a lost response to an ack repeats no event", async (t) => {
+  const { url } = await proxy(t, (action, nth) => action === "ack" && nth === 1);
+  const { orders, warnings, start } = service(undefined, { url });
+  const seen: number[] = [];
+  const store = orders.batchSubscriber("store", earliest, (events) => seen.push(...idsOf(events)));
+  await orders.publishMany(range(250));
+  start(t);
+  await until(async () => seen.length >= 250 && (await store.lag()) === 0);
+  assert.deepEqual([seen.length, warnings], [250, []]);
+});
+
+test("suspects stay a batch, which each further kill halves, without an interval", async (t) => {
+  for (const [kills, sizes] of [
+    [2, "8"],
+    [3, "4,2,1,1"],
+  ] as const) {
+    const { app, orders, name, start } = service();
+    const seen: number[] = [];
+    const options = { ...earliest, interval: "1h", backoff: 0 };
+    const store = orders.batchSubscriber("store", options, (events) => seen.push(events.length));
+    await orders.publishMany(range(8));
+    await app.sync();
+    for (let kill = 0; kill < kills; kill++) {
+      await call("POST", name, `/receive?group=${store.name}&max=8&wait=30s&lease=500ms`);
+    }
+    start(t);
+    await until(async () => (await store.lag()) === 0);
+    assert.equal(seen.join(), sizes);
+  }
+});
+
+for (const does of ["crash", "spin"]) {
+  test(`the supervisor splits a batch after a ${does}`, does === "spin" ? slow : {}, async (t) => {
+    const topic = newQueue();
+    const orders = new App({ url: broker.url }).topic(topic.name);
+    await orders.publishMany([{ id: 0 }, { id: 1, does }, { id: 2 }], ({ id }) => ({
+      id: `e${id}`,
+    }));
+    const run = command(t, topic, pathOf("./batches-app.js"), "--until-end");
+    assert.equal(await run.exit, 0, run.output);
+    assert.deepEqual(run.output.match(/^s\w+ \d.*/gm)!.toSorted(), [
+      "settled 0 done",
+      "settled 1 dead",
+      "settled 2 done",
+      "stored 0",
+      "stored 2",
+    ]);
+    const dead = await orders.subscriber("store", earliest).dead();
+    assert.match(
+      dead.map(({ id, error }) => id + error).join(),
+      /^e1(exited|timed out)[^,]*(, and.*)?$/,
+    );
+  });
+}
+
+test("a limit that shrinks batches gets a warning", async () => {
+  const { app, orders, name, warnings } = service();
+  orders.batchSubscriber("small", earliest);
+  orders.batchSubscriber("fine", { ...earliest, size: 20, interval: "2s" });
+  await app.sync();
+  await call("PATCH", name, "", { settings: { max_rate: "10/s", max_burst: 20, max_running: 50 } });
+  await app.sync();
+  assert.equal(warnings.length, 1);
+  assert.match(warnings[0]!, /small: .*max_running and max_rate/);
+});
+
+test("a batch refuses what only a single event has", async () => {
+  const { app, orders, warnings } = service();
+  assert.throws(
+    () => orders.subscriber("a", { ...earliest, size: 5 } as never),
+    /no option "size"/,
+  );
+  assert.throws(() => orders.batchSubscriber("a", { ...earliest, size: 0 }), /from 1 to 1024/);
+  assert.throws(() => orders.batchSubscriber("a", { ...earliest, interval: "x" }), /interval must/);
+  let kept!: Events;
+  orders.batchSubscriber("store", { ...earliest, attempts: 1 }, (events, job) => {
+    kept = events;
+    assert.throws(() => (job as Job).eventId, /use the id of each event/);
+    assert.throws(() => (job as Job).progress(1), /has no job.progress/);
+  });
+  const recorder = app.testing();
+  await orders.publish({ id: 1 });
+  await recorder.drain();
+  kept[0]!.fail(new Error("late"));
+  assert.equal(recorder.jobs[0]!.state, "done");
+  assert.match(warnings.join(), /fail is ignored/);
+});
+
+test("drain throws the error of a dead event, which does not die before its turn", async () => {
+  const { app, orders } = service();
+  const calls: string[] = [];
+  const settled: string[] = [];
+  app.onSettled(({ state, arguments: { id } }) => settled.push(`${id} ${state}`));
+  orders.batchSubscriber("store", { ...earliest, order: "key" }, (events) => {
+    if (calls.push(idsOf(events).join()) === 1) events[0]!.fail(new Error("not yet"));
+    events.at(-1)!.fail(new Reject("bad"));
+  });
+  const recorder = app.testing();
+  await orders.publishMany(range(2), { key: "anna" });
+  await assert.rejects(recorder.drain(), Reject);
+  assert.deepEqual(calls, ["0,1", "0,1"]);
+  assert.deepEqual(settled, ["0 retrying", "0 done", "1 dead"]);
+});
+
+test("a simulation varies the boundaries of batches, and repeats them in order", async () => {
+  const simulate = (idsToStore: (events: Events) => number[]) => {
+    const { app, orders } = service();
+    let stored = new Set<number>();
+    orders.batchSubscriber("store", { ...earliest, order: "key" }, (events) => {
+      for (const id of idsToStore(events))
+        stored = new Set([...stored].filter((n) => n !== id)).add(id);
+    });
+    const scenario = async (sim: { run(): Promise<void> }) => {
+      stored = new Set();
+      await orders.publishMany(range(3), { key: "anna" });
+      await sim.run();
+      assert.deepEqual([...stored], [0, 1, 2]);
+    };
+    return app.simulate(scenario, { faults: 2 });
+  };
+  assert.equal((await simulate(idsOf)).exhaustive, true);
+  await assert.rejects(
+    simulate((events) => (events.length > 1 ? idsOf(events) : [])),
+    { plan: /^batch of 1 for q\d+\/store$/ },
+  );
+});
+
+/** Stands for a context of OpenTelemetry. */
+const contextOf = (span?: object) => ({ getValue: () => span, deleteValue: () => contextOf() });
+
+test("a call has one span, with a link to the trace of each event", async (t) => {
+  const spans: { name: string; links?: unknown; attributes: Record<string, unknown> }[] = [];
+  const span = { setAttribute() {}, end() {} };
+  const startActiveSpan = (
+    name: string,
+    options: object,
+    _: unknown,
+    run: (s: object) => unknown,
+  ) => {
+    spans.push({ name, attributes: {}, ...options });
+    return run(span);
+  };
+  const extract = (context: object, { traceparent }: Record<string, string>) =>
+    traceparent ? contextOf({ spanContext: () => traceparent }) : context;
+  const key = Symbol.for("opentelemetry.js.api.1");
+  Reflect.set(globalThis, key, {
+    trace: { getTracer: () => ({ startActiveSpan }) },
+    context: { active: contextOf },
+    propagation: { extract, inject() {} },
+  });
+  t.after(() => Reflect.deleteProperty(globalThis, key));
+  const { app, orders } = service();
+  orders.batchSubscriber("store", earliest, () => {});
+  const recorder = app.testing();
+  await orders.publishMany(range(3), ({ id }) =>
+    id ? { headers: { traceparent: `t${id}` } } : {},
+  );
+  await recorder.drain();
+  const calls = spans.filter(({ name }) => name.startsWith("process"));
+  assert.deepEqual(
+    calls.map(({ links, attributes }) => [links, attributes["messaging.batch.message_count"]]),
+    [[[{ context: "t1" }, { context: "t2" }], 3]],
+  );
+});
+
+test("only a lasting backlog of short jobs gets the hint about the defaults", slow, async (t) => {
+  const { app, orders, name, infos, start } = service();
+  const waiting = app.task("slow", { queue: `${name}-slow` }, () => sleep(50));
+  const quick = orders.subscriber("quick", earliest, () => {});
+  await waiting.publishMany(range(1000).map(() => ({})));
+  await orders.publishMany(range(300_000));
+  start(t);
+  await until(() => infos.length > 0);
+  assert.match(
+    infos.join(),
+    new RegExp(`^mortarmq: ${quick.name}: .*--work-ahead.*batchSubscriber$`),
+  );
+});

@@ -1,0 +1,91 @@
+// Publishing from an iterable.
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { PublishManyError } from "mortarmq";
+import { earliest, service } from "./events.js";
+import { newQueue, proxy, script, until } from "./helpers.js";
+
+const range = (count: number) => Array.from({ length: count }, (_, id) => ({ id }));
+
+function* endless() {
+  for (let id = 0; ; id++) yield { id };
+}
+
+test("a generator's jobs need no memory, although they would not fit the heap", async (t) => {
+  const queue = newQueue();
+  const run = script(
+    t,
+    queue,
+    `import { App } from "mortarmq";
+    const task = new App().task("t", { queue: queue.name });
+    function* items() {
+      for (let n = 0; n < 10000; n++) yield { n, text: String(n).padEnd(5000, "x") };
+    }
+    console.log(await task.publishMany(items()));`,
+    undefined,
+    ["--max-old-space-size=48"],
+  );
+  assert.deepEqual([await run.exit, run.output], [0, "10000\n"]);
+  assert.equal((await queue.info()).ready, 10_000);
+});
+
+test("items keep their order and their own options, through middleware that waits", async (t) => {
+  const { app, orders, start } = service();
+  let count = 0;
+  app.use({ publish: (_, next) => sleep(count++ % 3).then(next) });
+  async function* events() {
+    yield* range(20);
+  }
+  const stored = await orders.publishMany(events(), ({ id }, at) => ({
+    id: `e${at}`,
+    key: `k${id}`,
+  }));
+  assert.deepEqual([stored, count], [20, 20]);
+  const seen: string[] = [];
+  orders.batchSubscriber("s", earliest, (all) => seen.push(...all.map((e) => e.id + e.key)));
+  start(t);
+  await until(() => seen.length === 20);
+  assert.deepEqual(
+    seen,
+    range(20).map(({ id }) => `e${id}k${id}`),
+  );
+  await assert.rejects(orders.publishMany(range(2), { id: "same" }), /with one id/);
+  await assert.rejects(orders.publishMany({} as never), /takes an iterable/);
+});
+
+test("a failure says which items are stored, and closes the iterable", async () => {
+  const { app, orders } = service();
+  const lag = orders.subscriber("s", earliest);
+  await app.sync();
+  let closed = 0;
+  function* events(failing: number, fail: () => unknown) {
+    try {
+      for (let id = 0; id < 5; id++) yield (id === failing ? fail() : { id }) as { id: number };
+    } finally {
+      closed++;
+    }
+  }
+  const invalid = orders.publishMany(events(2, () => ({})));
+  await assert.rejects(invalid, { stored: 2, alsoStored: [], unknown: [], message: /refuses/ });
+  const cause = new Error("no more rows");
+  const broken = orders.publishMany(events(3, () => assert.fail(cause)));
+  await assert.rejects(broken, { stored: 3, alsoStored: [], cause });
+  const refused = orders.publishMany(range(4), ({ id }) => ({
+    key: "k".repeat(id === 1 ? 300 : 1),
+  }));
+  await assert.rejects(refused, { stored: 1, alsoStored: [2, 3], unknown: [] });
+  app.use({ publish: (_, next) => next().then(() => Promise.reject(cause)) });
+  await assert.rejects(orders.publishMany(range(2)), { stored: 2, cause });
+  assert.deepEqual([closed, await lag.lag()], [2, 2 + 3 + 3 + 2]);
+});
+
+test("items whose response is lost are unknown, and an endless iterable is left", async (t) => {
+  const { url } = await proxy(t, (action, nth) => action === "batch" && nth > 1);
+  const { app, orders } = service(undefined, { url, timeout: 500 });
+  await app.sync();
+  const error = await orders.publishMany(endless()).catch((thrown: unknown) => thrown);
+  assert.ok(error instanceof PublishManyError);
+  const { stored, alsoStored, unknown } = error;
+  assert.deepEqual([stored, alsoStored, unknown[0], unknown.length], [1000, [], 1000, 1000]);
+});
