@@ -64,6 +64,7 @@ var measurements = []struct {
 	{"backlog", (*run).backlog}, {"flood", (*run).flood}, {"sizing", (*run).sizing},
 	{"clients", (*run).clients}, {"tasks", (*run).tasks}, {"slow-tasks", onSlowDisk((*run).slowTasks)},
 	{"mixed", (*run).mixed}, {"layers", (*run).layers}, {"workflows", (*run).workflows}, {"events", (*run).events},
+	{"batches", (*run).batches}, {"slow-batches", onSlowDisk((*run).slowBatches)},
 	{"half-idle", (*run).halfIdle}, {"one-idle", (*run).oneIdle}, {"all-idle", (*run).allIdle}, {"drain", (*run).drain},
 	{"queues", onEachSize((*run).queues)}, {"search", (*run).search}, {"delayed", (*run).delayed},
 	{"versions", onEachSize((*run).versions)}, {"leader", onEachSize((*run).leader)}, {"voters", (*run).voters},
@@ -101,7 +102,7 @@ const self = "/proc/self/exe"
 // roles are the helpers for which this program re-executes itself.
 var roles = map[string]func(args []string) error{
 	"serve-ceiling": serveCeiling, "serve-empty": serveEmpty, "serve-syncing": serveSyncing, "delay-syncs": delaySyncs, "drive-loop": driveLoop,
-	"serve-restate": serveIsolated(startRestate), "serve-temporal": serveIsolated(startTemporal),
+	"serve-restate": serveIsolated(startRestate), "serve-temporal": serveIsolated(startTemporal), "read-backlog": readBacklog,
 }
 
 func measure() error {
