@@ -1,6 +1,6 @@
 """The billing service. Its type has the fields that it needs."""
 
-import sys
+import os
 from dataclasses import dataclass
 
 import mortarmq
@@ -12,12 +12,12 @@ class Order:
     number: int
 
 
-app = mortarmq.App(edition="0.9")
+app = mortarmq.App(name="billing", edition="0.9")
 orders = app.topic("orders", Order)
 
 
 @orders.subscriber("billing", order="key", start="earliest")
-async def bill(order: Order) -> None:
+def bill(order: Order) -> None:
     event_id = mortarmq.current_job().event_id
-    # With one write for the whole line, several workers can share a file.
-    sys.stdout.write(f"billed {order.customer} {order.number} {event_id}\n")
+    with open(os.getenv("DATABASE", "billing.txt"), "a") as database:
+        database.write(f"billed {order.customer} {order.number} {event_id}\n")

@@ -1,11 +1,13 @@
 // The mail service.
+import { appendFileSync } from "node:fs";
 import { App } from "mortarmq";
 import { z } from "zod";
 
-export const app = new App({ edition: "0.9" });
+export const app = new App({ name: "mail", edition: "0.9" });
 
 const orders = app.topic("orders", { schema: z.object({ customer: z.string(), number: z.int() }) });
 
 orders.subscriber("mail", { order: "key", start: "earliest" }, (order, job) => {
-  console.log(`mailed ${order.customer} ${order.number} ${job.eventId}`);
+  const line = `mailed ${order.customer} ${order.number} ${job.eventId}\n`;
+  appendFileSync(process.env.DATABASE ?? "mail.txt", line);
 });

@@ -5,7 +5,7 @@ package main
 import (
 	"cmp"
 	"context"
-	"encoding/json"
+	"errors"
 	"fmt"
 	"log"
 	"os"
@@ -14,10 +14,8 @@ import (
 	"syscall"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/client/task"
 )
-
-// A subscriber is the shared group TOPIC/NAME.
-const topic, group = "orders", "orders/stock"
 
 // Order has the fields of an event that this service needs.
 type Order struct {
@@ -25,13 +23,18 @@ type Order struct {
 	Number   int    `json:"number"`
 }
 
-func reserve(_ context.Context, d *client.Delivery) error {
-	var order Order
-	if err := json.Unmarshal(d.Value, &order); err != nil {
+var (
+	orders = task.DefineTopic[Order]("orders", task.TopicOptions{})
+	stock  = task.DefineSubscriber[Order](orders, "stock", task.SubscriberOptions{Start: task.StartEarliest, OrderByKey: true})
+)
+
+func reserve(ctx context.Context, order Order) error {
+	database, err := os.OpenFile(cmp.Or(os.Getenv("DATABASE"), "stock.txt"), os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o644)
+	if err != nil {
 		return err
 	}
-	fmt.Println("reserved", order.Customer, order.Number, d.Headers().Get("mortarmq-event-id"))
-	return nil
+	_, err = fmt.Fprintln(database, "reserved", order.Customer, order.Number, task.EventID(ctx))
+	return errors.Join(err, database.Close())
 }
 
 func work(ctx context.Context) error {
@@ -42,16 +45,9 @@ func work(ctx context.Context) error {
 	}
 	defer c.Close()
 
-	w, err := c.Worker(ctx, topic, client.WorkerOptions{Group: group, OrderByKey: true, Slots: 50})
-	if err != nil {
-		return err
-	}
-	// A group's default retries end after 15 seconds. These last for a day.
-	retries := client.Settings{"delivery_max_attempts": "32", "retry_backoff_base_ms": "2s", "retry_backoff_max_ms": "75m"}
-	if err := c.SetGroup(ctx, group, retries); err != nil {
-		return err
-	}
-	return w.Run(ctx, reserve)
+	app := task.NewApp(c, task.AppOptions{Name: "stock", Edition: "0.9"})
+	stock.Handle(app, reserve)
+	return app.Work(ctx, client.WorkerOptions{Slots: 50})
 }
 
 func main() {
