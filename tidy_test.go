@@ -233,7 +233,7 @@ var rooms = []room{
 		"node/config", "node/server", "wire", "wire/api",
 	}},
 	{path: "internal/memorydisk", may: []string{"clock", "disk", "sim/simdisk"}},
-	{path: "examples/events/stock", may: []string{"client"}},
+	{path: "examples/events/stock", may: []string{"client", "client/task"}},
 	{path: "examples/tasks", may: []string{"client", "client/task"}},
 	{path: "client/core", det: true, may: []string{
 		"internal/lineage", "internal/multireceive", "internal/reason", "internal/unexported", "wire", "clock", "net", "fault",
