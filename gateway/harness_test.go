@@ -273,7 +273,7 @@ type node struct {
 	stop func() // drains it, and waits
 }
 
-func startNode(t *testing.T, o server.Options, values map[string]string) *node {
+func startNode(t testing.TB, o server.Options, values map[string]string) *node {
 	t.Helper()
 	all := map[string]string{
 		"data_dir": t.TempDir(), "storage_reserve": "0%", "disk_timeout_ms": "60000", // other tests use the disk too
