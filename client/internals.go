@@ -116,6 +116,9 @@ func (x jobInternals) MarkReported() {
 // SetSubscriber makes Delivery.Task return the name of a subscriber.
 func (x jobInternals) SetSubscriber(name string) { x.j.subscriber = name }
 
+// Headers returns the encoded headers of a job, without copying them.
+func (x jobInternals) Headers() wire.Headers { return x.j.headers }
+
 // HasMore reports whether this is the first delivery of a receive with KeyRuns
 // that the broker has cut short, although further messages may be ready.
 func (x jobInternals) HasMore() bool { return x.j != nil && x.j.hasMore }

@@ -27,6 +27,7 @@ type receiver struct {
 	outbox    ring[*receive]
 	alarms    schedule[*receive]
 	lastTopic []byte // of the last sending
+	lastJobs  int    // that the last receive without a worker has brought
 }
 
 // execute executes InputReceive.
@@ -381,7 +382,7 @@ func (r *receive) expected() int {
 	if r.worker != nil {
 		return min(r.jobsMax(), r.worker.lastJobs)
 	}
-	return min(r.jobsMax(), 16)
+	return min(r.jobsMax(), max(16, r.receiver.lastJobs))
 }
 
 // makeDue queues the receive for its next sending.
@@ -563,6 +564,7 @@ func (r *receive) report(jobs []Job, err Err) {
 		r.multi.report()
 	}
 	rc := r.receiver
+	rc.lastJobs = len(jobs)
 	delete(rc.byRef, r.ref)
 	rc.out.Received = append(rc.out.Received, Received{Ref: r.ref, Jobs: jobs, Err: err})
 }

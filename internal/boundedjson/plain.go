@@ -1,6 +1,7 @@
 package boundedjson
 
 import (
+	"bytes"
 	"strings"
 	"unicode/utf8"
 )
@@ -63,6 +64,25 @@ func PlainString(text []byte) (content string, ok bool) {
 	}
 	b.Write(text[copied:])
 	return b.String(), true
+}
+
+// PlainStrings returns the contents of a list of at most limit strings, if
+// PlainString accepts each of them. The list is not nil then.
+func PlainStrings[S ~string](data []byte, limit int) (list []S, ok bool) {
+	w := walker{rest: data}
+	if w.peek() != '[' {
+		return nil, false
+	}
+	list = make([]S, 0, min(bytes.Count(data, []byte(","))+1, limit))
+	err := w.items("", limit, func([]byte) error {
+		content, ok := PlainString(w.skip())
+		if !ok {
+			return errSyntax
+		}
+		list = append(list, S(content))
+		return nil
+	})
+	return list, err == nil && len(w.rest) == 0
 }
 
 // plainLen returns how many bytes at the start of text stand for themselves in

@@ -49,9 +49,14 @@ func toUTF8(data []byte) []byte {
 }
 
 // Decode returns the text of a file in UTF-8, without byte order marks, and
-// with \n at the end of its lines.
+// with \n at the end of its lines. If data is such a text already, the result
+// is data itself, because the HTTP port passes each body through here.
 func Decode(data []byte) []byte {
-	data = bytes.ReplaceAll(toUTF8(data), []byte("\r\n"), []byte("\n"))
+	data = toUTF8(data)
+	if !bytes.Contains(data, []byte("\r")) && !bytes.Contains(data, []byte(BOM)) {
+		return data
+	}
+	data = bytes.ReplaceAll(data, []byte("\r\n"), []byte("\n"))
 	if !bytes.Contains(data, []byte("\n")) {
 		data = bytes.ReplaceAll(data, []byte("\r"), []byte("\n"))
 	}

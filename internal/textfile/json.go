@@ -35,7 +35,7 @@ type Member struct {
 // ParseJSON parses a file of JSON, which may have comments and trailing commas.
 // An error about the syntax begins with the line.
 func ParseJSON(data []byte) (Value, error) {
-	text := Decode(data)
+	text := bytes.Clone(Decode(data)) // the parser overwrites comments
 	file := &jsonFile{notUTF8: !utf8.Valid(text)}
 	if file.notUTF8 { // the parser would refuse a comment in Latin-1
 		text = []byte(string(bytes.Runes(text)))

@@ -336,13 +336,8 @@ func (r *Request) Encode(body any) []byte {
 	return b.Bytes()
 }
 
-// Deliver answers a receive. It reports false if the caller has certainly not
-// got the whole answer.
-func (r *Request) Deliver(kind ContentType, body any) bool {
-	return r.DeliverBytes(kind, r.Encode(body))
-}
-
-// DeliverBytes is Deliver for an answer that is encoded.
+// DeliverBytes answers a receive. It reports false if the caller has certainly
+// not got the whole answer.
 func (r *Request) DeliverBytes(kind ContentType, data []byte) bool {
 	if r.Context().Err() != nil && !r.isInterrupted() {
 		return false

@@ -10,10 +10,13 @@ import (
 	"strings"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/gateway/internal/httpio"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
 	"github.com/mortarmq/mortarmq/internal/batchitem"
+	"github.com/mortarmq/mortarmq/internal/boundedjson"
 	"github.com/mortarmq/mortarmq/internal/multireceive"
 	"github.com/mortarmq/mortarmq/internal/workflow"
+	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -32,6 +35,26 @@ type ackBody struct {
 	Results  map[string]batchitem.Text `json:"results" max:"1024"` // by receipt
 	Encoding string                    `json:"results_encoding"`
 	Next     *nextReceive              `json:"next"`
+}
+
+// readPlain reads a body that has only receipts and next, which is what a batch
+// of events needs. Package json takes several times as long for the receipts.
+// If readPlain reports false, it has changed nothing.
+func (b *ackBody) readPlain(data []byte) bool {
+	var plain ackBody
+	ok := boundedjson.Fields(data, func(quoted, text []byte) (ok bool) {
+		switch {
+		case string(quoted) == `"receipts"` && plain.Receipts == nil:
+			plain.Receipts, ok = boundedjson.PlainStrings[client.Receipt](text, wire.MaxReceiveMsgs)
+		case string(quoted) == `"next"` && plain.Next == nil:
+			ok = httpio.DecodeJSON(text, &plain.Next) == nil
+		}
+		return ok
+	})
+	if ok {
+		*b = plain
+	}
+	return ok
 }
 
 // nextReceive has the parameters of a receive that does not wait.
@@ -125,14 +148,8 @@ func (r request) ackAndReceive(ctx context.Context, jobs []client.Completion, ne
 		r.Caller.GiveBack(o, ds)
 		return r.replySettled(errs, err)
 	}
-	answer := acked{outcomes: settled(errs), NextMore: hasMore(ds)}
-	if call == nil {
-		answer.Next = deliveries(ds)
-	} else {
-		received := r.multiReceived(call, ds)
-		answer.Next, answer.NextRefused = received.Items, received.Refused
-	}
-	if !r.Deliver(jsonType, answer) {
+	answer := acked{outcomes: settled(errs), Next: []delivery{}, NextMore: hasMore(ds), NextRefused: r.refusedEntries(call)}
+	if !r.deliver(answer, "next", ds, servedEntry(call)) {
 		r.Caller.GiveBack(o, ds)
 	}
 	return nil

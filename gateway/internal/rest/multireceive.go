@@ -64,7 +64,7 @@ func (r request) multiReceive() error {
 		return err
 	}
 	ctx := context.WithValue(r.Context(), multireceive.CallKey{}, call)
-	err = r.receiveAndReply(ctx, o, func(ds []*client.Delivery) any { return r.multiReceived(call, ds) })
+	err = r.receiveAndReply(ctx, o, call)
 	if code, _ := client.CodeOf(err); code == wire.CodeUnsupportedVersion {
 		return service.FailureOf(err).WithStatus(http.StatusNotImplemented)
 	}
@@ -97,17 +97,27 @@ func (l *queueList) call(lease string) (*multireceive.Call, error) {
 	return call, nil
 }
 
-func (r request) multiReceived(call *multireceive.Call, ds []*client.Delivery) multiReceived {
-	answer := multiReceived{received: receivedOf(ds)}
-	for i := range answer.Items {
-		answer.Items[i].Entry = &call.Served
+// servedEntry returns the entry that the deliveries of a receive are from, or
+// nil if the receive is on one queue.
+func servedEntry(call *multireceive.Call) *int {
+	if call == nil {
+		return nil
+	}
+	return &call.Served
+}
+
+// refusedEntries returns the entries that a receive has left out. A receive on
+// one queue has no call, and so has none.
+func (r request) refusedEntries(call *multireceive.Call) (refused []refusedEntry) {
+	if call == nil {
+		return nil
 	}
 	for _, refusal := range call.Refused {
 		r.topic = string(call.Entries[refusal.Entry].Topic)
 		err := &client.Error{Op: wire.OpSub, Code: refusal.Code, Message: refusal.Message, Reason: reasons.Of(refusal.Code, refusal.Message)}
 		f := r.explain(err, access.Consume)
-		answer.Refused = append(answer.Refused, refusedEntry{refusal.Entry, f.Status, errorOf(f)})
+		refused = append(refused, refusedEntry{refusal.Entry, f.Status, errorOf(f)})
 	}
-	slices.SortFunc(answer.Refused, func(a, b refusedEntry) int { return cmp.Compare(a.Entry, b.Entry) })
-	return answer
+	slices.SortFunc(refused, func(a, b refusedEntry) int { return cmp.Compare(a.Entry, b.Entry) })
+	return refused
 }

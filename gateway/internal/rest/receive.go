@@ -12,6 +12,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
+	"github.com/mortarmq/mortarmq/internal/multireceive"
 	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -25,39 +26,14 @@ const (
 	workAheadHeader = "Mortarmq-Work-Ahead"
 )
 
-// delivery is an item of the answer to a receive.
-type delivery struct {
-	Receipt   client.Receipt `json:"receipt"`
-	Partition uint16         `json:"partition"`
-	Sequence  api.Uint64     `json:"sequence"`
-	Attempt   int            `json:"attempt"`
-	Time      string         `json:"time"`
-	Job       string         `json:"job"`
-	Entry     *int           `json:"entry,omitempty"` // of a receive on several queues
-	api.Content
-	api.Options
-	terms
-}
-
-// terms tell a worker how to treat a delivery.
-type terms struct {
-	LeaseMillis int64  `json:"lease_ms"`
-	MaxAttempts int    `json:"max_attempts"`
-	Failures    int    `json:"failures"`
-	Suspect     bool   `json:"suspect,omitempty"`
-	Workflow    string `json:"workflow,omitempty"`
-	History     bool   `json:"history,omitempty"`
-	KeepsPlace  bool   `json:"keeps_place,omitempty"`
-	MayWait     bool   `json:"may_wait,omitempty"`
-}
-
 // received is the answer to a receive.
 type received struct {
 	Items []delivery `json:"items"`
 	More  bool       `json:"more,omitempty"`
 }
 
-func receivedOf(ds []*client.Delivery) received { return received{deliveries(ds), hasMore(ds)} }
+// receivedOf returns the answer without its items, which request.deliver adds.
+func receivedOf(ds []*client.Delivery) received { return received{[]delivery{}, hasMore(ds)} }
 
 // hasMore reports whether the broker has cut a receive with key runs short,
 // although further messages may be ready.
@@ -73,11 +49,11 @@ func (r request) receive() error {
 	if err := r.decode(&struct{}{}); err != nil {
 		return service.Invalid("receive takes its options in the query, and no body: %v", err)
 	}
-	return r.receiveAndReply(r.Context(), o, func(ds []*client.Delivery) any { return receivedOf(ds) })
+	return r.receiveAndReply(r.Context(), o, nil)
 }
 
-// receiveAndReply makes a receive. answer returns the body of its response.
-func (r request) receiveAndReply(ctx context.Context, o client.ReceiveOptions, answer func([]*client.Delivery) any) error {
+// receiveAndReply makes a receive. call is nil unless it is on several queues.
+func (r request) receiveAndReply(ctx context.Context, o client.ReceiveOptions, call *multireceive.Call) error {
 	if err := r.RoomForAnswer(); err != nil {
 		return err
 	}
@@ -89,28 +65,10 @@ func (r request) receiveAndReply(ctx context.Context, o client.ReceiveOptions, a
 		r.Caller.GiveBack(o, ds)
 		return err
 	}
-	if !r.Deliver(jsonType, answer(ds)) {
+	if !r.deliver(multiReceived{receivedOf(ds), r.refusedEntries(call)}, "items", ds, servedEntry(call)) {
 		r.Caller.GiveBack(o, ds)
 	}
 	return nil
-}
-
-func deliveries(ds []*client.Delivery) []delivery {
-	items := make([]delivery, len(ds))
-	published := ""
-	for i, d := range ds {
-		content := api.MakeContent(d.Key, d.Value)
-		content.Priority = d.Priority.UnlessNormal()
-		for _, h := range d.Headers() {
-			content.Headers = append(content.Headers, api.MakeHeader(h.Name, []byte(h.Value)))
-		}
-		t := terms{d.Lease.Milliseconds(), d.MaxAttempts, d.Failures(), d.Suspect, d.Workflow(), d.KeepsHistory(), d.KeepsPlace(), d.MayWait()}
-		if i == 0 || !d.Time.Equal(ds[i-1].Time) { // the jobs of a batch share their time
-			published = api.FormatTime(d.Time)
-		}
-		items[i] = delivery{d.Receipt, d.Partition, api.Uint64(d.Sequence), d.Attempt, published, d.JobID(), nil, content, d.Options(), t}
-	}
-	return items
 }
 
 func (r request) receiveOptions(query url.Values) (o client.ReceiveOptions, err error) {

@@ -273,6 +273,9 @@ func (r request) decodeUpTo(limit int, into any) error {
 	if body = textfile.Decode(body); len(bytes.TrimSpace(body)) == 0 {
 		return nil
 	}
+	if ack, isAck := into.(*ackBody); isAck && ack.readPlain(body) {
+		return nil
+	}
 	if err := httpio.DecodeJSON(body, into); err != nil {
 		return service.Invalid("%v", err)
 	}

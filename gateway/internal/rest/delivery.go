@@ -1,0 +1,232 @@
+package rest
+
+// This file writes the deliveries in the answer to a receive or an ack. Package
+// json took a fifth of the broker's time for a batch of events, so the fields
+// that differ between deliveries are written by hand. TestBytesOfDeliveries and
+// FuzzContent check that the result is what package json would write.
+
+import (
+	"bytes"
+	"encoding/json"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+	"unicode/utf8"
+
+	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/unexported"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+// delivery is an item of the answer to a receive. It describes that JSON for
+// OpenAPI, and deliveryWriter writes it.
+type delivery struct {
+	Receipt   client.Receipt `json:"receipt"`
+	Partition uint16         `json:"partition"`
+	Sequence  api.Uint64     `json:"sequence"`
+	Attempt   int            `json:"attempt"`
+	Time      string         `json:"time"`
+	Job       string         `json:"job"`
+	Entry     *int           `json:"entry,omitempty"` // of a receive on several queues
+	api.Content
+	api.Options
+	terms
+}
+
+// terms tell a worker how to treat a delivery.
+type terms struct {
+	LeaseMillis int64  `json:"lease_ms"`
+	MaxAttempts int    `json:"max_attempts"`
+	Failures    int    `json:"failures"`
+	Suspect     bool   `json:"suspect,omitempty"`
+	Workflow    string `json:"workflow,omitempty"`
+	History     bool   `json:"history,omitempty"`
+	KeepsPlace  bool   `json:"keeps_place,omitempty"`
+	MayWait     bool   `json:"may_wait,omitempty"`
+}
+
+func termsOf(d *client.Delivery) terms {
+	return terms{d.Lease.Milliseconds(), d.MaxAttempts, d.Failures(), d.Suspect, d.Workflow(), d.KeepsHistory(), d.KeepsPlace(), d.MayWait()}
+}
+
+// lastFields are the fields of a delivery that follow its headers. Most
+// deliveries of one answer have the same.
+type lastFields struct {
+	Priority string `json:"priority,omitempty"`
+	api.Options
+	terms
+}
+
+// deliveryBytes is about the size of a delivery's JSON without its content.
+const deliveryBytes = 384
+
+// answerBuffers has buffers for answers with deliveries. They are not in the
+// pool of package httpio, because a long poll would keep one for its whole wait.
+var answerBuffers = sync.Pool{New: func() any { return new([]byte) }}
+
+// deliver sends an answer that has an empty list under the name field, with the
+// deliveries in that list. entry is nil unless the receive is on several
+// queues. It reports false if the caller has certainly not got the answer.
+func (r request) deliver(answer any, field string, ds []*client.Delivery, entry *int) bool {
+	frame := r.Encode(answer)
+	if len(ds) == 0 {
+		return r.DeliverBytes(jsonType, frame)
+	}
+	size := len(frame)
+	for _, d := range ds {
+		size += deliveryBytes + len(d.Key) + len(d.Value) + len(d.Value)/8
+	}
+	buffer := answerBuffers.Get().(*[]byte)
+	defer answerBuffers.Put(buffer)
+	// The budget of memory counts only the answer's length, so a slow reader
+	// must not hold a much larger buffer.
+	if cap(*buffer) > 4*size {
+		*buffer = nil
+	}
+
+	// No string can contain this text, because its quotes would be escaped.
+	opener := `"` + field + `":[`
+	listStart := bytes.Index(frame, []byte(opener)) + len(opener)
+	w := deliveryWriter{out: append(slices.Grow((*buffer)[:0], size), frame[:listStart]...), entry: entry}
+	w.writeAll(ds)
+	*buffer = append(w.out, frame[listStart:]...)
+	return r.DeliverBytes(jsonType, *buffer)
+}
+
+// deliveryWriter appends the JSON of deliveries to out.
+type deliveryWriter struct {
+	out   []byte
+	entry *int
+
+	// These are the previous delivery's, each with its JSON.
+	time     time.Time
+	timeText string
+	last     lastFields
+	lastJSON []byte
+
+	scratch bytes.Buffer
+}
+
+// writeAll writes deliveries with commas between them.
+func (w *deliveryWriter) writeAll(ds []*client.Delivery) {
+	for i, d := range ds {
+		if i > 0 {
+			w.raw(",")
+		}
+		w.write(d)
+	}
+}
+
+func (w *deliveryWriter) write(d *client.Delivery) {
+	if w.timeText == "" || !d.Time.Equal(w.time) {
+		w.time, w.timeText = d.Time, api.FormatTime(d.Time)
+	}
+	if last := (lastFields{d.Priority.UnlessNormal(), d.Options(), termsOf(d)}); w.lastJSON == nil || last != w.last {
+		w.last = last
+		w.lastJSON = append(w.lastJSON[:0], w.encode(&w.last)...)
+	}
+
+	// A receipt, a time and a job id have nothing to escape.
+	w.raw(`{"receipt":"`, string(d.Receipt), `","partition":`)
+	w.number(uint64(d.Partition))
+	w.raw(`,"sequence":"`)
+	w.number(d.Sequence)
+	w.raw(`","attempt":`)
+	w.number(uint64(d.Attempt))
+	w.raw(`,"time":"`, w.timeText, `","job":"`, d.JobID(), `"`)
+	if w.entry != nil {
+		w.raw(`,"entry":`)
+		w.number(uint64(*w.entry))
+	}
+	w.raw(",")
+	w.content("key", d.Key)
+	w.raw(",")
+	w.content("value", d.Value)
+	w.headers(d)
+	w.raw(",")
+	w.out = append(w.out, w.lastJSON[len("{"):]...)
+}
+
+func (w *deliveryWriter) headers(d *client.Delivery) {
+	count := 0
+	for name, value := range unexported.Of(d).Headers().All {
+		if count == 0 {
+			w.raw(`,"headers":[{`)
+		} else {
+			w.raw(",{")
+		}
+		w.content("name", name) // it is visible ASCII, so it never gets an encoding
+		w.raw(",")
+		w.content("value", value)
+		w.raw("}")
+		count++
+	}
+	if count > 0 {
+		w.raw("]")
+	}
+}
+
+// content writes a field with the bytes of a client as api.EncodeText encodes
+// them, and the field with their encoding if they need one.
+func (w *deliveryWriter) content(field string, b []byte) {
+	w.raw(`"`, field, `":`)
+	if out, ok := appendPlainString(w.out, b); ok {
+		w.out = out
+		return
+	}
+	text, encoding := api.EncodeText(b)
+	w.out = append(w.out, w.encode(text)...)
+	if encoding != "" {
+		w.raw(`,"`, field, `_encoding":"`, encoding, `"`)
+	}
+}
+
+func (w *deliveryWriter) raw(texts ...string) {
+	for _, text := range texts {
+		w.out = append(w.out, text...)
+	}
+}
+
+func (w *deliveryWriter) number(n uint64) { w.out = strconv.AppendUint(w.out, n, 10) }
+
+// encode returns the JSON of v, which is valid until the next call.
+func (w *deliveryWriter) encode(v any) []byte {
+	w.scratch.Reset()
+	enc := json.NewEncoder(&w.scratch)
+	enc.SetEscapeHTML(false)
+	if err := enc.Encode(v); err != nil {
+		panic(err) // all types of answers can be encoded
+	}
+	return bytes.TrimSuffix(w.scratch.Bytes(), []byte("\n"))
+}
+
+// lineSeparatorStart is the first byte of U+2028 and U+2029, which package json
+// escapes. Other characters begin with it too.
+const lineSeparatorStart = 0xE2
+
+// mayNeedEscape has the bytes at which appendPlainString has to look closer.
+var mayNeedEscape = func() (table [256]bool) {
+	for c := range table {
+		table[c] = c < ' ' || c == '"' || c == '\\' || c == lineSeparatorStart
+	}
+	return table
+}()
+
+// appendPlainString appends text as a JSON string, if it is UTF-8 in which only
+// quotes and backslashes need an escape. Otherwise it reports false.
+func appendPlainString(out, text []byte) (_ []byte, ok bool) {
+	out = append(out, '"')
+	copied := 0
+	for i, c := range text {
+		switch {
+		case !mayNeedEscape[c]:
+		case c == '"' || c == '\\':
+			out = append(append(out, text[copied:i]...), '\\')
+			copied = i
+		case c < ' ' || bytes.HasPrefix(text[i:], []byte("\u2028")) || bytes.HasPrefix(text[i:], []byte("\u2029")):
+			return nil, false
+		}
+	}
+	return append(append(out, text[copied:]...), '"'), utf8.Valid(text)
+}
