@@ -44,3 +44,35 @@ func TestReceiveThatIsCutShort(t *testing.T) {
 		ack(a, "next", `{"max": 10, "key_runs": true}`).has("next_more", "")
 	}
 }
+
+// Goal: a worker that has twice lost a batch of 1 000 gets whole batches again.
+// Suspects do not shrink a receive, and probation ends with the first ack.
+func TestBatchesAfterTwoKills(t *testing.T) {
+	for _, order := range []string{"", "key"} {
+		t.Run("order="+order, func(t *testing.T) {
+			c := start(t)
+			c.do("PUT", "/v1/topics/q", toJSON(object{"queue": true, "order": order, "settings": object{"retry_backoff_base_ms": 0}})).ok()
+			var events strings.Builder
+			for i := range 1000 {
+				fmt.Fprintf(&events, `{"key": "%d", "value": "x"}`, i%10)
+			}
+			c.post("q/batch", events.String()).has("failed", "0")
+
+			const receive = "q/receive?key_runs=true&wait=1m&worker="
+			for range 2 {
+				c.post(receive+"killed&max=1000&lease=100ms", "").has("items.#", "1000")
+				eventually(t, "the leases expire", func() bool { return c.do("GET", "/v1/topics/q", "").get("in_flight") == "0" })
+			}
+			// The success of another worker puts the killed one on probation.
+			ack := func(a answer) { c.post("q/ack", `{"receipts": ["`+a.get("items.0.receipt")+`"]}`).has("failed", "0") }
+			ack(c.post(receive+"healthy", ""))
+			ack(c.post(receive+"killed&max=1000", "").has("items.#", "1", "more", "true"))
+
+			suspects := strings.Count(c.post(receive+"killed&max=1000", "").has("items.#", "998").body, `"suspect":true`)
+			// With an order, only the first event of each key has lost attempts.
+			if order == "" && suspects != 998 || order == "key" && suspects >= 10 {
+				t.Errorf("%d events are suspect", suspects)
+			}
+		})
+	}
+}
