@@ -69,7 +69,7 @@ func TestBatchesAfterTwoKills(t *testing.T) {
 			ack(c.post(receive+"killed&max=1000", "").has("items.#", "1", "more", "true"))
 
 			suspects := strings.Count(c.post(receive+"killed&max=1000", "").has("items.#", "998").body, `"suspect":true`)
-			// With an order, only the first event of each key has lost attempts.
+			// With an order, only each key's first event has lost attempts.
 			if order == "" && suspects != 998 || order == "key" && suspects >= 10 {
 				t.Errorf("%d events are suspect", suspects)
 			}

@@ -62,7 +62,7 @@ type lastFields struct {
 const deliveryBytes = 384
 
 // answerBuffers has buffers for answers with deliveries. They are not in the
-// pool of package httpio, because a long poll would keep one for its whole wait.
+// pool of package httpio, because a long poll would keep one while it waits.
 var answerBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
 // deliver sends an answer that has an empty list under the name field, with the
@@ -75,7 +75,8 @@ func (r request) deliver(answer any, field string, ds []*client.Delivery, entry 
 	}
 	size := len(frame)
 	for _, d := range ds {
-		size += deliveryBytes + len(d.Key) + len(d.Value) + len(d.Value)/8
+		content := len(d.Key) + len(d.Value) + len(unexported.Of(d).Headers())
+		size += deliveryBytes + content + content/8 // with room for some escapes
 	}
 	buffer := answerBuffers.Get().(*[]byte)
 	defer answerBuffers.Put(buffer)
