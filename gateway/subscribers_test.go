@@ -184,8 +184,8 @@ func TestNullInABatch(t *testing.T) {
 	c.do("POST", "/v1/topics/q/batch", `[{"key": "a"}]`).refused(400, "MALFORMED_PAYLOAD", "no value")
 }
 
-// Goal: a setting has a warning if, and only if, no group that it was set for
-// heeds it.
+// Goal: a setting has a warning if its group ignores it. On a topic, where it
+// may be meant for later groups, only group_idle_ms has one.
 func TestIgnoredSettingHasAWarning(t *testing.T) {
 	c := start(t)
 	c.makeLog()
@@ -198,8 +198,8 @@ func TestIgnoredSettingHasAWarning(t *testing.T) {
 	if warns(c.do("PUT", billing, `{"order": "key", "settings": {"delay_holds_key": true, "group_idle_ms": 0, "max_blocked": 5}}`), "") {
 		t.Error("settings that do what they say have a warning")
 	}
-	onTopic := c.do("PATCH", "/v1/topics/orders", `{"settings": {"group_idle_ms": "1h", "delay_holds_key": true}}`)
-	if !warns(onTopic, "group_idle_ms") || warns(onTopic, "delay_holds_key") {
+	onTopic := c.do("PATCH", "/v1/topics/orders", `{"settings": {"group_idle_ms": "1h", "revoke_max_ms": "1m"}}`)
+	if !warns(onTopic, "group_idle_ms") || warns(onTopic, "revoke_max_ms") {
 		t.Errorf("the topic has the wrong warnings: %s", onTopic.body)
 	}
 }

@@ -72,14 +72,19 @@ func (i *Inspector) advised(s op.Setting, topic op.TopicID, group op.GroupID) Se
 }
 
 // ignoredWarning says that a value has no effect on any of the groups for which
-// it was set, or returns "". A topic without groups gets no warning, because
-// the right kind of group may follow.
+// it was set, or returns "".
 func (i *Inspector) ignoredWarning(v SettingValue, topic op.TopicID, group op.GroupID) string {
 	if v.Source == "default" || v.Value == v.Setting.Info().Default {
 		return ""
 	}
 	groups := []op.GroupID{group}
 	if v.Source == "topic" {
+		// A topic's value may be meant for groups that come later. Only
+		// group_idle_ms gets a warning all the same: an abandoned
+		// subscriber that was expected to go away keeps later events on disk.
+		if v.Setting != op.SettingGroupIdle {
+			return ""
+		}
 		groups = i.view.Readers(topic)
 	}
 	why := ""
