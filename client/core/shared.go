@@ -5,6 +5,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/reason"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -32,7 +33,16 @@ type Job struct {
 	KeepsHistory bool // its queue records its runs and logs
 	KeepsPlace   bool // the broker keeps the places of workflows
 	MayWait      bool // it may wait for a slot: see ReceiveOptions.WorkAhead
-	More         bool // it is the first job of a receive with KeyRuns that the broker has cut short
+
+	jobAccess
+}
+
+// jobAccess lets package client read a jobInternals through unexported.Of.
+type jobAccess = unexported.Access[jobInternals]
+
+// jobInternals are the fields of a Job that are not promised to applications.
+type jobInternals struct {
+	HasMore bool // it is the first job of a receive with KeyRuns that the broker has cut short
 }
 
 // Received is the outcome of an InputReceive. It has jobs, an error, or neither

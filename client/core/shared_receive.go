@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/multireceive"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -152,7 +153,7 @@ func (rc *receiver) onEnd(m *wire.ReceiveEnd) {
 	case m.Code == wire.CodeOK:
 		r.throttled = len(m.Message) > 0
 		if len(r.jobs) > 0 {
-			r.jobs[0].More = len(m.Message) > 0
+			r.jobs[0].jobAccess = unexported.Grant(jobInternals{HasMore: len(m.Message) > 0})
 		}
 		r.ended()
 	default:

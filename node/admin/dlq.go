@@ -8,6 +8,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/errorline"
 	"github.com/mortarmq/mortarmq/internal/joboption"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/node/inspect"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -100,7 +101,7 @@ func deadLetterBody(d *inspect.DeadLetter, values bool, large *largeValues) Dead
 		b.MaxAttempts = b.Options.Attempts
 	}
 	b.SourceTopic = d.SourceTopic
-	b.EventID = d.EventID
+	b.EventID = unexported.Of(d).EventID
 	if d.Unreadable {
 		return b
 	}

@@ -1,6 +1,7 @@
 package inspect
 
 import (
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/eventid"
 	"github.com/mortarmq/mortarmq/node/internal/jobid"
@@ -34,10 +35,20 @@ type DeadLetter struct {
 	Record      format.Record // Key and Value only if the query asked for them
 	// Job is set in a named topic, if the job that has died is still known.
 	Job wire.JobID
-	// EventID is the id under which subscribers got the message, or "".
-	EventID string
 	// Salts are those of the source topic, or in a named topic its own.
 	Salts *jobid.Salts
+
+	letterAccess
+}
+
+// letterAccess lets the admin port read a letterInternals through
+// unexported.Of.
+type letterAccess = unexported.Access[letterInternals]
+
+// letterInternals are the fields of a DeadLetter that are not promised to
+// applications.
+type letterInternals struct {
+	EventID string // under which subscribers got the message, or ""
 }
 
 // has reports whether the query asked for dead letters in state s.
@@ -131,7 +142,7 @@ func (i *Inspector) answerDeadLetters(q *Query, w *Wait, a *Answer) bool {
 			valueBytes += contentSize(&rec)
 			d := makeDeadLetter(p, state, &rec, q.Values)
 			d.Salts = salts
-			d.EventID = eventID
+			d.letterAccess = unexported.Grant(letterInternals{EventID: eventID})
 			if !t.IsTwin {
 				origin := d.readOrigin(&rec)
 				_, d.Redrivable = q.RedriveTarget(i.view, &origin)
@@ -156,7 +167,7 @@ func (i *Inspector) answerDeadLetters(q *Query, w *Wait, a *Answer) bool {
 	return true
 }
 
-// eventID returns DeadLetter.EventID.
+// eventID returns letterInternals.EventID.
 func (i *Inspector) eventID(at machine.Letter, rec *format.Record) string {
 	jobs, ok := i.sessions.(jobSessions)
 	if !ok {

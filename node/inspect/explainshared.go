@@ -6,6 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session"
@@ -121,6 +122,7 @@ func (s *sharedStall) ready() (Hold, string) {
 		}
 	}
 	leader := s.explainShared(&s.group)
+	busyWorker := unexported.Of(&leader).BusyElsewhere
 
 	switch {
 	case !isRetry && unsettled >= maxUnsettled.Value:
@@ -143,8 +145,8 @@ func (s *sharedStall) ready() (Hold, string) {
 	case leader.Doubted != "" && leader.Waiting > 0:
 		return HoldProbation, message + " is ready, and last attempts wait up to probation_wait_ms for a busy worker: " +
 			"the free ones have failed their last 5 jobs, such as " + strconv.Quote(leader.Doubted)
-	case s.x.Receives == 0 && s.group.Leases == 0 && leader.BusyElsewhere != "":
-		return HoldWorkersBusy, message + " is ready, and the worker " + strconv.Quote(leader.BusyElsewhere) + " does not ask for it " +
+	case s.x.Receives == 0 && s.group.Leases == 0 && busyWorker != "":
+		return HoldWorkersBusy, message + " is ready, and the worker " + strconv.Quote(busyWorker) + " does not ask for it " +
 			"while it is busy with other subscribers or queues: add workers or slots, or limit the concurrency of the slow subscriber"
 	case s.x.Receives == 0 && s.group.Leases == 0 && !wire.IsDefaultGroup(s.group.Name):
 		// The leader forgets a worker that has not asked for two minutes.

@@ -3,6 +3,7 @@ package session
 import (
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/limits"
 	"github.com/mortarmq/mortarmq/node/internal/quorum"
@@ -95,9 +96,6 @@ type SharedExplain struct {
 	Barred string
 	// Doubted names a failing worker from which last attempts are withheld.
 	Doubted string
-	// BusyElsewhere names a worker of the group that runs only jobs of other
-	// groups, or is "".
-	BusyElsewhere string
 	// Failures counts the failed attempts that this leader has seen. It falls
 	// to 0 when the last worker is forgotten.
 	Failures uint64
@@ -105,6 +103,18 @@ type SharedExplain struct {
 	NoRoom string
 
 	OldestRunning api.RunningJob
+
+	explainAccess
+}
+
+// explainAccess lets package inspect read an explainInternals through
+// unexported.Of.
+type explainAccess = unexported.Access[explainInternals]
+
+// explainInternals are the fields of a SharedExplain that are not promised to
+// applications.
+type explainInternals struct {
+	BusyElsewhere string // as in shared.Status
 }
 
 // ExplainShared explains a shared group.
@@ -120,6 +130,6 @@ func (s *Sessions) ExplainShared(id op.GroupID) SharedExplain {
 		LacksMemory: s.groupBytes() >= s.cfg.GroupsMaxBytes, CannotDefer: s.deferRoom() <= 0,
 		Workers: status.Workers, OnProbation: status.OnProbation, Barred: status.Barred, Doubted: status.Doubted, Failures: status.Failures,
 		GoneWorkers: s.shared.GoneWorkers(id), NoRoom: noRoom, OldestRunning: s.shared.OldestRunning(id, g.Topic, s.JobTag(g.Topic)),
-		BusyElsewhere: status.BusyElsewhere,
+		explainAccess: unexported.Grant(explainInternals{BusyElsewhere: status.BusyElsewhere}),
 	}
 }
