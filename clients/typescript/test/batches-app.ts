@@ -9,6 +9,7 @@ orders.batchSubscriber("store", { start: "earliest", attempts: 1, timeout: "1s" 
     if (value.does === "crash") process.exit(1);
     if (value.does === "spin") for (;;);
   }
+  for (const { id, key, headers } of events) console.log("got", id, key, headers.tenant);
   for (const { value } of events) console.log(`stored ${value.id}`);
 });
 

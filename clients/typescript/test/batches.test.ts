@@ -126,6 +126,30 @@ test("a lost response to an ack repeats no event", async (t) => {
   assert.deepEqual([seen.length, warnings], [250, []]);
 });
 
+test("a broker without key runs gets one line in the log, and no interval", async (t) => {
+  const { url, hooks } = await proxy(t);
+  hooks.lacks = "key_runs";
+  const { orders, infos, warnings, start } = service(undefined, { url });
+  const calls: string[] = [];
+  const options = { ...earliest, order: "key", interval: "1h" } as const;
+  orders.batchSubscriber("store", options, (events) => calls.push(idsOf(events).join()));
+  await orders.publishMany(range(3), { key: "anna" });
+  start(t);
+  await until(() => calls.length === 3);
+  assert.deepEqual([calls, infos.length, warnings], [["0", "1", "2"], 1, []]);
+});
+
+test("an event reaches the command's process with its key and headers", async (t) => {
+  const topic = newQueue();
+  const orders = new App({ url: broker.url }).topic(topic.name);
+  await orders.publish({ id: 7 }, { id: "seven", key: Buffer.of(255), headers: { tenant: "é" } });
+  await topic.publish(Buffer.of(255));
+  const run = command(t, topic, pathOf("./batches-app.js"), "--until-end");
+  assert.equal(await run.exit, 0, run.output);
+  assert.match(run.output, /^got seven <Buffer ff> é$/m);
+  assert.match(run.output, /refuses the event j\w+: TypeError.*utf-8/);
+});
+
 test("suspects stay a batch, which each further kill halves, without an interval", async (t) => {
   for (const [kills, sizes] of [
     [2, "8"],
@@ -283,9 +307,14 @@ test("a call has one span, with a link to the trace of each event", async (t) =>
 test("only a lasting backlog of short jobs gets the hint about the defaults", slow, async (t) => {
   const { app, orders, name, infos, start } = service();
   const waiting = app.task("slow", { queue: `${name}-slow` }, () => sleep(50));
-  const quick = orders.subscriber("quick", earliest, () => {});
+  // It refills its own backlog.
+  const quick = orders.subscriber(
+    "quick",
+    earliest,
+    ({ id }) => id || orders.publishMany(range(1000)),
+  );
   await waiting.publishMany(range(1000).map(() => ({})));
-  await orders.publishMany(range(300_000));
+  await orders.publishMany(range(2000));
   start(t);
   await until(() => infos.length > 0);
   assert.match(

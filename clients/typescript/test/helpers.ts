@@ -79,12 +79,18 @@ export async function proxy(
   const counts: Record<string, number> = {};
   /** Given in place of the broker's, by action. */
   const answers: Record<string, string> = {};
-  const hooks = { async beforeRequest() {} };
+  /** With `lacks`, it rejects that parameter as an older broker would. */
+  const hooks = { async beforeRequest() {}, lacks: "" };
   const server = http.createServer(async (request, response) => {
     await hooks.beforeRequest();
     const action = request.url!.split("?")[0]!.split("/").at(-1)!;
     const nth = (counts[action] = (counts[action] ?? 0) + 1);
     if (answers[action]) return void response.end(answers[action]);
+    if (hooks.lacks && request.url!.includes(`${hooks.lacks}=`)) {
+      const message = `unknown parameter "${hooks.lacks}"`;
+      const refusal = { code: "0003", name: "MALFORMED_PAYLOAD", message };
+      return void response.writeHead(400).end(JSON.stringify(refusal));
+    }
     if (delay > 0) await sleep(delay);
     if (request.socket.destroyed) return;
     const forward = http.request(

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Module } from "@nestjs/common";
 import { NestFactory } from "@nestjs/core";
-import { App } from "mortarmq";
+import { App, type BatchEvent } from "mortarmq";
 import { Handles, TasksModule } from "mortarmq/nestjs";
 import { broker, newQueue, until } from "./helpers.js";
 
@@ -75,17 +75,24 @@ test("a provider handles the events of a subscriber, also those from its own sta
   const app = new App({ url: broker.url });
   const orders = app.topic<{ id: number }>(newQueue().name);
   const billing = orders.subscriber("billing", { start: "latest" });
+  const store = orders.batchSubscriber("store", { start: "latest" });
   class Billing {
+    readonly stored: number[] = [];
     readonly billed: number[] = [];
 
     async onModuleInit() {
       await orders.publish({ id: 16 });
     }
 
+    store(events: BatchEvent<{ id: number }>[]) {
+      this.stored.push(...events.map(({ value }) => value.id));
+    }
+
     bill({ id }: { id: number }) {
       this.billed.push(id);
     }
   }
+  Handles(store)(Billing.prototype, "store", { value: Billing.prototype.store });
   Handles(billing)(Billing.prototype, "bill", { value: Billing.prototype.bill });
   // oxlint-disable-next-line no-extraneous-class -- a module of NestJS is a class
   class Root {}
@@ -94,4 +101,5 @@ test("a provider handles the events of a subscriber, also those from its own sta
   t.after(() => nest.close());
   await orders.publish({ id: 17 });
   await until(() => nest.get(Billing).billed.join() === "16,17");
+  await until(() => nest.get(Billing).stored.join() === "16,17");
 });

@@ -13,6 +13,7 @@ import { followImports } from "./imports.js";
 import { Leftovers } from "./leftovers.js";
 import { explain, load, type Loaded } from "./load.js";
 import { beatMillis, type Envelope, type Order, type Origin, type Report } from "./messages.js";
+import { unpack } from "./packing.js";
 import { Subprocesses } from "./subprocesses.js";
 
 // It ends this process and what its jobs have started. It is a thread, because a job may block the
@@ -106,7 +107,11 @@ async function serve({ registry, setup }: Loaded): Promise<void> {
         const { queue, deliveries } = order;
         registry.transport.lineages.retire(deliveries.at(-1)?.retiredLineages);
         const { runner, owner } = open(queue);
-        const batch = deliveries.map((delivery) => ({ delivery, owner, aborted: false }));
+        const batch = deliveries.map((packed) => ({
+          delivery: unpack(packed),
+          owner,
+          aborted: false,
+        }));
         attempts = freshIfEmpty(attempts);
         for (const attempt of batch) {
           attempts.set(attempt.delivery.receipt, attempt);

@@ -12,6 +12,7 @@ import {
   type Origin,
   type Report,
 } from "./messages.js";
+import { pack } from "./packing.js";
 import type { Sources } from "./sources.js";
 
 /** A job in a process. Times are those of `Child.age`. */
@@ -156,7 +157,7 @@ export class Child {
     this.lastJobAt = this.age;
     if (this.#unsent?.queue !== queue) this.flush();
     this.#unsent ??= { kind: "jobs", queue, deliveries: [] };
-    this.#unsent.deliveries.push(delivery);
+    this.#unsent.deliveries.push(pack(delivery));
   }
 
   flush(): void {

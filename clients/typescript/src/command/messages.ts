@@ -6,6 +6,7 @@ import type { Outcome } from "../worker/leases.js";
 import type { AbortCode } from "../worker/run.js";
 import type { LogPart } from "../worker/run-log.js";
 import type { RetriedStep } from "../workflows/store.js";
+import type { Packed } from "./packing.js";
 
 /** All that a supervisor knows of the app. It loads none of the app's code. */
 export interface Manifest extends Declarations {
@@ -18,7 +19,7 @@ export interface Manifest extends Declarations {
 
 /** To a process. */
 export type Order =
-  | { kind: "jobs"; queue: string; deliveries: Delivery[] }
+  | { kind: "jobs"; queue: string; deliveries: Packed[] }
   | { kind: "abort"; receipt: string; code: AbortCode; message: string }
   | {
       kind: "failure";

@@ -21,14 +21,14 @@ export class BacklogHint {
       (isSubscriber ? ", or as a batchSubscriber" : "");
   }
 
-  onEnded(millis: number): void {
+  onDone(millis: number): void {
     this.#jobs++;
     this.#jobsMillis += millis;
   }
 
   /**
-   * Takes whether a receive has filled all free slots without a wait, which an empty queue or a
-   * rate limit prevents. Returns the hint when it is due.
+   * Takes whether a receive has filled all free slots. The receive in an ack does not wait, so an
+   * empty queue or a rate limit prevents that. Returns the hint when it is due.
    */
   onAnswer(isFull: boolean): string | undefined {
     const now = performance.now();

@@ -445,8 +445,6 @@ export class Leases implements Neighbour {
     if (version) headers["mortarmq-worker-version"] = encodeURIComponent(version);
     const shared = { idempotencyKey: request.id, headers, signal };
     let answer = this.#kept.length > 0 ? await this.#ackAndReceive(query, shared) : undefined;
-    const hint = this.#hint?.onAnswer(answer?.items.length === max);
-    if (hint) this.#send({ kind: "info", message: hint });
     const waitMillis = answer || freeSlots === 0 ? 0 : waitMillisMax;
     if (!answer) {
       this.#sendKept();
@@ -462,6 +460,8 @@ export class Leases implements Neighbour {
       answer = await this.#transport.call<Received>("POST", `${path}/receive`, call);
     }
     let { items } = answer;
+    const hint = this.#hint?.onAnswer(items.length === max);
+    if (hint) this.#send({ kind: "info", message: hint });
     this.#request = undefined;
     this.#ahead?.onAnswer(items, freeSlots);
     if (items.length === 0) return items;
@@ -770,7 +770,7 @@ export class Leases implements Neighbour {
     for (const outcome of outcomes) {
       const lease = this.#leases.get(outcome.receipt)!;
       lease.isWatched = outcome.isWatched;
-      this.#hint?.onEnded(performance.now() - lease.since);
+      if (!outcome.nack) this.#hint?.onDone(performance.now() - lease.since);
       if (lease.state === "lost" || outcome.suspended) {
         this.#forget(outcome.receipt, { release: true });
       } else {

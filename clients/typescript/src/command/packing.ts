@@ -1,0 +1,76 @@
+// The events of a batch travel to a process as rows, which take half the time of objects in JSON.
+import { failuresOf, type Delivery } from "../common/delivery.js";
+
+/** What a handler's process needs of an event. The names and values of its headers alternate. */
+type Row = [
+  job: string,
+  attempt: number,
+  failures: number,
+  maxAttempts: number,
+  key: string,
+  keyEncoding: "base64" | null,
+  value: string,
+  valueEncoding: "base64" | null,
+  headers: string[],
+];
+
+export type Packed = Delivery & { rows?: Row[] };
+
+export function pack(delivery: Delivery): Packed {
+  if (!delivery.events) return delivery;
+  const rows = delivery.events.map((event): Row => {
+    const headers: string[] = [];
+    for (const { name, value, value_encoding } of event.headers ?? []) {
+      headers.push(name, value_encoding ? Buffer.from(value, value_encoding).toString() : value);
+    }
+    const {
+      job,
+      attempt,
+      max_attempts,
+      key,
+      key_encoding = null,
+      value,
+      value_encoding = null,
+    } = event;
+    return [
+      job,
+      attempt,
+      failuresOf(event),
+      max_attempts,
+      key,
+      key_encoding,
+      value,
+      value_encoding,
+      headers,
+    ];
+  });
+  return { ...delivery, events: undefined, rows };
+}
+
+export function unpack(packed: Packed): Delivery {
+  if (!packed.rows) return packed;
+  const { rows, ...delivery } = packed;
+  const { receipt, time, lease_ms } = delivery;
+  delivery.events = rows.map((row) => {
+    const [job, attempt, failures, max_attempts, key, keyEncoding, value, valueEncoding, texts] =
+      row;
+    const headers = [];
+    for (let at = 0; at < texts.length; at += 2)
+      headers.push({ name: texts[at]!, value: texts[at + 1]! });
+    return {
+      receipt,
+      time,
+      lease_ms,
+      job,
+      attempt,
+      failures,
+      max_attempts,
+      key,
+      key_encoding: keyEncoding ?? undefined,
+      value,
+      value_encoding: valueEncoding ?? undefined,
+      headers,
+    };
+  });
+  return delivery;
+}
