@@ -38,7 +38,7 @@ func draw(language string, d disturbance, seed uint64) application {
 	app := append(row{languageFeature(language)}, apps[(seed+salt)%uint64(len(apps))]...)
 	_, ofTasks := dimensionsOf(language)
 	rng := rand.New(rand.NewPCG(seed, salt))
-	return application{language, d, app, drawTasks(ofTasks, app, rng), drawSubscribers(language, rng), rng.IntN(2) == 0}
+	return application{language, d, app, drawTasks(ofTasks, app, rng), drawSubscribers(language, rng), rng.IntN(2) == 0, rng.IntN(2) == 0}
 }
 
 // Goal: the promises of the manual hold for each pair of features, under each
@@ -190,6 +190,8 @@ type coverage struct {
 	mu     sync.Mutex
 	rounds int
 	jobs   int
+	// calls counts those of subscribers, and batches those with several events.
+	calls, batches int
 	// drawn has all pairs. A job of those in ran has started, and a job of
 	// those in met was at work when the disturbance began, or started during
 	// it.
@@ -203,6 +205,12 @@ func (c *coverage) add(e *evidence) {
 		c.drawn, c.ran, c.met = map[string]bool{}, map[string]bool{}, map[string]bool{}
 	}
 	c.rounds, c.jobs = c.rounds+1, c.jobs+len(e.jobs)
+	for _, events := range e.diary.calls() {
+		c.calls++
+		if len(events) > 1 {
+			c.batches++
+		}
+	}
 	disturbed, healed := e.diary.all("disturbed")[0].line, e.diary.all(gateHealed)[0].line
 	for _, t := range e.plan.Tasks {
 		events := e.diary.where(func(event event) bool { return event.Run != "" && strings.HasPrefix(event.Label, t.Name+"a") })
@@ -225,6 +233,7 @@ func (c *coverage) String() string {
 			met++
 		}
 	}
-	return fmt.Sprintf("%d rounds, %d jobs. Pairs of features by language and disturbance: %d drawn, %d in jobs that ran, %d in jobs that met the disturbance",
-		c.rounds, c.jobs, len(c.drawn), ran, met)
+	return fmt.Sprintf("%d rounds, %d jobs, %d calls of subscribers, %d of them with several events. "+
+		"Pairs of features by language and disturbance: %d drawn, %d in jobs that ran, %d in jobs that met the disturbance",
+		c.rounds, c.jobs, c.calls, c.batches, len(c.drawn), ran, met)
 }

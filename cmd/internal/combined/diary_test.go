@@ -23,8 +23,9 @@ import (
 //	others      subprocess, settled, hook (with its own job as Text)
 //	an app      synced; worker started, if it goes on to publish
 //	an event    event publish, and then event stored (with its id as Text)
+//	a bulk item event or job: publish, and then stored, unknown or unstored
 //	a handler   event begins (with the id); event handled, failed or cut
-//	its task    followed
+//	a task      followed, if it is in the shared queue
 //	the test    disturbed, struck, healed, copied, cancel, retry; launch of a
 //	            program; retired old workers; event dead, when it retries one
 type event struct {
@@ -99,6 +100,16 @@ func (d diary) named(name string) diary {
 // an empty name, it returns what the event's publisher has recorded.
 func (d diary) about(name, label string) diary {
 	return d.where(func(e event) bool { return e.Name == name && e.Label == label })
+}
+
+// calls returns the line "event begins" of each event, by the call of a
+// handler.
+func (d diary) calls() map[string]diary {
+	calls := map[string]diary{}
+	for _, e := range d.all("event begins") {
+		calls[e.Run] = append(calls[e.Run], e)
+	}
+	return calls
 }
 
 func (d diary) has(what string) bool { return len(d.all(what)) > 0 }

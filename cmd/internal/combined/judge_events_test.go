@@ -3,6 +3,7 @@
 package combined
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"regexp"
@@ -10,7 +11,10 @@ import (
 	"strings"
 )
 
-const eventsPage = "docs/guide/consuming.md"
+const (
+	eventsPage  = "docs/guide/consuming.md"
+	batchesPage = "docs/guide/batches.md"
+)
 
 // An eventRule is a promise of the manual about each subscriber.
 type eventRule struct {
@@ -36,6 +40,20 @@ type subscription struct {
 	subscriber
 	plans []*plan // those that have run and declare it
 	diary diary   // the lines with its name
+	calls map[string]diary
+}
+
+func newSubscription(s subscriber, d diary) *subscription {
+	lines := d.named(s.Name)
+	// With an order, the events behind a failed one of their key must come
+	// again. So it does not count that the same call has handled them.
+	isBehindFailure := func(e event) bool {
+		return e.What == "event handled" && slices.ContainsFunc(lines.all("event failed"), func(failed event) bool {
+			return failed.Run == e.Run && keyOf(failed.Label) == keyOf(e.Label) && failed.Label < e.Label
+		})
+	}
+	counted := lines.where(func(e event) bool { return s.Options["order"] == nil || !isBehindFailure(e) })
+	return &subscription{subscriber: s, diary: counted, calls: lines.calls()}
 }
 
 func (j *judge) checkEvents() {
@@ -46,7 +64,7 @@ func (j *judge) checkEvents() {
 		}
 		for _, s := range p.Topic.Subscribers {
 			if all[s.Name] == nil {
-				all[s.Name] = &subscription{subscriber: s, diary: j.diary.named(s.Name)}
+				all[s.Name] = newSubscription(s, j.diary)
 			}
 			all[s.Name].plans = append(all[s.Name].plans, p)
 		}
@@ -57,6 +75,7 @@ func (j *judge) checkEvents() {
 			eventRules[i].check(j, all[name])
 		}
 	}
+	j.checkBulk()
 }
 
 func (j *judge) accuseSubscriber(s *subscription, format string, args ...any) {
@@ -98,9 +117,16 @@ func (s *subscription) finished(label string) diary {
 	return lines.all("event handled")
 }
 
+// mayTimeOut reports whether a slow machine can make any call time out, even
+// one whose handler goes on to return.
+func (s *subscription) mayTimeOut() bool { return duration(s.Options["timeout"]) < patience }
+
 // publishOf returns the line that precedes the publish of an event.
 func (j *judge) publishOf(label string) event {
-	return j.diary.all("event publish").about("", label)[0]
+	if lines := j.diary.all("event publish").about("", label); len(lines) > 0 {
+		return lines[0]
+	}
+	return event{} // a faulty publish_many may report an event that it has never read
 }
 
 // logLines returns the lines in the log of a plan that mention a subscriber.
@@ -235,7 +261,7 @@ func (j *judge) checkEventRepeats(s *subscription) {
 	for _, stored := range j.diary.all("event publish") {
 		handled := s.diary.about(s.Name, stored.Label).all("event handled")
 		for i := 1; i < len(handled); i++ {
-			if !j.mayBeUnsettled(handled[i-1]) && !j.mayBeUnsettled(handled[i]) {
+			if !j.mayBeUnsettled(handled[i-1]) && !j.mayBeUnsettled(handled[i]) && !s.mayTimeOut() {
 				j.accuseSubscriber(s, "it handles %s in line %d, and again in line %d", stored.Label, handled[i-1].line, handled[i].line)
 			}
 		}
@@ -257,7 +283,9 @@ func (j *judge) checkEventOrder(s *subscription) {
 			if keyOf(earlier.Label) != keyOf(begin.Label) || earlier.Label >= begin.Label || s.diary.about(s.Name, earlier.Label).has("event dead") {
 				continue
 			}
-			if finished := s.finished(earlier.Label); len(finished) > 0 && finished[0].line > begin.line {
+			isAhead := slices.ContainsFunc(s.calls[begin.Run], func(e event) bool { return e.Label == earlier.Label && e.line < begin.line })
+			isSkipped := s.Options["ignore_unknown"] != nil && !s.declaredBy(begin.Plan).Topic.takes(s.subscriber, earlier.Kind)
+			if finished := s.finished(earlier.Label); len(finished) > 0 && finished[0].line > begin.line && !isAhead && !isSkipped {
 				j.accuseSubscriber(s, "it begins %s in line %d, before it has handled %s", begin.Label, begin.line, earlier.Label)
 			}
 		}
@@ -270,9 +298,17 @@ func (j *judge) checkDeaths(s *subscription) {
 		before := j.diary[:dead.line].about(s.Name, dead.Label)
 		kind := j.publishOf(dead.Label).Kind
 		isInvalid := slices.ContainsFunc(s.plans, func(p *plan) bool { return !p.Topic.takes(s.subscriber, kind) }) && s.Options["ignore_unknown"] == nil
-		isInterrupted := before.has("event cut") || j.mayBeUnsettled(event{Plan: s.plans[0].Name, line: dead.line})
+		// In a batch, an event may lose its last attempt only when it fails
+		// alone.
+		alone := before.where(func(e event) bool { return len(s.calls[e.Run]) == 1 })
+		hasFailed := alone.has("event failed") || s.By == "event" && before.has("event failed")
+		// Neither a lost lease nor a killed process explains a death by the
+		// handler's own error.
+		isByHandler := strings.Contains(dead.Text, "planned") && !strings.HasPrefix(dead.Text, "lease_expired")
+		isLost := j.mayBeUnsettled(event{Plan: s.plans[0].Name, line: dead.line}) && !isByHandler
+		isInterrupted := alone.has("event cut") || s.mayTimeOut() && len(alone) > 0 || isLost
 		switch {
-		case before.has("event failed") && (s.Options["reject_on"] != nil || s.isPoison(dead.Label)):
+		case hasFailed && (s.Options["reject_on"] != nil || s.isPoison(dead.Label)):
 		case (isInvalid || isInterrupted) && (isLimited || s.Options["retry_on"] != nil):
 		default:
 			j.accuseSubscriber(s, "%s is dead before line %d: %s", dead.Label, dead.line, dead.Text)
@@ -286,13 +322,25 @@ func (j *judge) checkDeaths(s *subscription) {
 	}
 }
 
-// checkSubscriberLimits counts only the calls that have run to their end,
-// because a worker may give up on any other.
+const defaultBatchSize = 100.0
+
 func (j *judge) checkSubscriberLimits(s *subscription) {
-	limit, isSet := s.Options["concurrency"].(float64)
-	if !isSet {
-		return
+	size := cmp.Or(s.Options["size"], any(defaultBatchSize)).(float64)
+	for _, id := range slices.Sorted(maps.Keys(s.calls)) {
+		if events := s.calls[id]; len(events) > int(size) {
+			j.accuseSubscriber(s, "the call in line %d has %d events with size=%v", events[0].line, len(events), size)
+		}
 	}
+	if limit, isSet := s.Options["concurrency"].(float64); isSet {
+		j.checkConcurrency(s, int(limit))
+	} else if s.Batch {
+		j.checkConcurrency(s, 1)
+	}
+}
+
+// checkConcurrency counts only the calls that have run to their end, because a
+// worker may give up on any other.
+func (j *judge) checkConcurrency(s *subscription, limit int) {
 	ends := map[string]int{}
 	for _, e := range s.diary.all("event handled", "event failed") {
 		ends[e.Run] = e.line
@@ -305,7 +353,7 @@ func (j *judge) checkSubscriberLimits(s *subscription) {
 				running[other.Run] = true
 			}
 		}
-		if len(running) > int(limit) {
+		if len(running) > limit {
 			j.accuseSubscriber(s, "in line %d, one worker runs %d calls with concurrency=%v", begin.line, len(running), limit)
 		}
 	}
@@ -316,14 +364,19 @@ func (j *judge) checkStartedTasks(s *subscription) {
 		return
 	}
 	for _, handled := range s.diary.all("event handled") {
-		jobs := map[string]bool{}
-		for _, e := range j.diary.about(s.Starts, handled.Label) {
-			jobs[e.Job] = true
-		}
-		if j.publishOf(handled.Label).Kind == "refunded" && len(jobs) != 1 {
-			j.accuseSubscriber(s, "it has handled %s in line %d, but %d jobs have run for it", handled.Label, handled.line, len(jobs))
+		if jobs := j.jobsFor(s.Starts, handled.Label); j.publishOf(handled.Label).Kind == "refunded" && jobs != 1 {
+			j.accuseSubscriber(s, "it has handled %s in line %d, but %d jobs have run for it", handled.Label, handled.line, jobs)
 		}
 	}
+}
+
+// jobsFor counts the jobs of a task in sharedQueue that have run for a label.
+func (j *judge) jobsFor(task, label string) int {
+	jobs := map[string]bool{}
+	for _, e := range j.diary.about(task, label) {
+		jobs[e.Job] = true
+	}
+	return len(jobs)
 }
 
 var sharingAdvice = regexp.MustCompile(`(?i)shared_?with`)

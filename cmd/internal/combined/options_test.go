@@ -63,6 +63,7 @@ var declarations = []struct{ scope, file, begin string }{
 	{"publish", "typescript/src/tasks/task.ts", "export interface TaskPublishOptions"},
 	{"step", "typescript/src/workflows/types.ts", "export type StepOptions "},
 	{"subscriber", "typescript/src/tasks/topic.ts", "export interface SubscriberOptions "},
+	{"subscriber", "typescript/src/tasks/topic.ts", "export interface BatchSubscriberOptions "},
 	{"worker", "typescript/src/worker/worker.ts", "export interface WorkerOptions "},
 	{"worker", "typescript/src/command/flags.ts", "  --queues A,B=N"},
 }
@@ -80,12 +81,17 @@ func publicOptions(t *testing.T) map[string]bool {
 	add := func(scope, name string) {
 		all[scope+"."+strings.ToLower(strings.ReplaceAll(capital.ReplaceAllString(name, "${1}_$2"), "-", "_"))] = true
 	}
-	for scope, options := range map[string]any{
-		"app": clienttask.AppOptions{}, "task": clienttask.Options{}, "publish": clienttask.PublishOptions{},
-		"step": clienttask.StepOptions{}, "child": clienttask.ChildOptions{}, "worker": client.WorkerOptions{},
-		"subscriber": clienttask.SubscriberOptions{},
+	for options, scope := range map[reflect.Type]string{
+		reflect.TypeFor[clienttask.AppOptions]():        "app",
+		reflect.TypeFor[clienttask.Options]():           "task",
+		reflect.TypeFor[clienttask.PublishOptions]():    "publish",
+		reflect.TypeFor[clienttask.StepOptions]():       "step",
+		reflect.TypeFor[clienttask.ChildOptions]():      "child",
+		reflect.TypeFor[clienttask.SubscriberOptions](): "subscriber",
+		reflect.TypeFor[clienttask.BatchOptions]():      "subscriber",
+		reflect.TypeFor[client.WorkerOptions]():         "worker",
 	} {
-		for field := range reflect.TypeOf(options).Fields() {
+		for field := range options.Fields() {
 			if field.IsExported() && !field.Anonymous {
 				add(scope, field.Name)
 			}
@@ -112,7 +118,7 @@ func publicOptions(t *testing.T) map[string]bool {
 // Goal: a new option cannot be forgotten.
 func TestEveryOptionIsDrawn(t *testing.T) {
 	public, known := publicOptions(t), map[string]bool{}
-	features := row(slices.Concat(slices.Concat(appDimensions, taskDimensions, subscriberDimensions)...))
+	features := row(slices.Concat(slices.Concat(appDimensions, taskDimensions, subscriberDimensions, batchDimensions)...))
 	for _, f := range slices.Concat(features, row{patient}, ofBothApps["pooled"], renamed) {
 		for name := range f.options() {
 			known[name] = true

@@ -21,12 +21,13 @@ var languages = []string{"python", "typescript", "go", celery}
 
 // application is all that a seed draws.
 type application struct {
-	language    string
-	disturbance disturbance
-	app         row // with the language
-	tasks       []row
-	subscribers map[string]row // by name. It is nil for a library without them
-	syncs       bool           // the app runs its sync before its first worker starts
+	language     string
+	disturbance  disturbance
+	app          row // with the language
+	tasks        []row
+	subscribers  map[string]row // by name. It is nil for a library without them
+	syncs        bool           // the app runs its sync before its first worker starts
+	hasLargeItem bool           // the broker rejects an item of each publish_many
 }
 
 // round is one run of an application under its disturbance.

@@ -37,7 +37,7 @@ func (r *round) startOtherApp() {
 		return r.readDiary().has("synced")
 	})
 	// As for the queues, probation would hold last attempts back.
-	r.check(r.client.SetTopic(r.Context(), topicName, client.Settings{"probation": "0"}))
+	r.check(r.client.SetTopic(r.Context(), topicName, client.Settings{"probation": "0", "message_max_bytes": messageBytesMax}))
 }
 
 // publishRaw publishes the events that wait for a gate as curl would, so that

@@ -10,28 +10,40 @@ import (
 	"strings"
 )
 
-// subscriberDimensions has the features of subscribers. The scope body is what
+// commonDimensions apply to both kinds of subscribers. The scope body is what
 // the handler does: see the type subscriber.
-var subscriberDimensions = []dimension{
+var commonDimensions = []dimension{
 	{"subscriber.start=latest"},
 	{"subscriber.order=key"},
 	{"subscriber.concurrency=1", "subscriber.concurrency=2"},
 	{tolerant, tolerant + ` subscriber.type=["paid","null"]`},
-	{
-		"body.fail=once", "body.fail=once subscriber.retry_on", "body.fail=once subscriber.reject_on",
-		"body.fail=always subscriber.attempts=2", "body.fail=always subscriber.reject_on",
-	},
 	{"body.pace=quick"},
 	{"body.starts"},
 }
+
+var failures = dimension{
+	"body.fail=once", "body.fail=once subscriber.retry_on", "body.fail=once subscriber.reject_on",
+	"body.fail=always subscriber.attempts=2", "body.fail=always subscriber.reject_on",
+}
+
+var subscriberDimensions = append(slices.Clone(commonDimensions), failures)
+
+var batchDimensions = append(slices.Clone(commonDimensions),
+	dimension{"subscriber.size=1", "subscriber.size=3", "subscriber.size=1024"},
+	dimension{"subscriber.interval=300ms"},
+	append(slices.Clone(failures),
+		"body.fail=once body.by=event", "body.fail=once body.by=event subscriber.reject_on", "body.fail=always body.by=event subscriber.attempts=2",
+		"body.fail=once body.by=timeout subscriber.timeout=2s", "body.fail=always body.by=timeout subscriber.timeout=2s subscriber.attempts=2",
+	),
+)
 
 const (
 	// patient comes before the features of every subscriber. It overrides an
 	// app's defaults, under which an event could die at the gate.
 	patient  = "subscriber.start=earliest subscriber.attempts=0 subscriber.timeout=5m subscriber.backoff=100ms subscriber.backoff_max=200ms"
 	tolerant = "subscriber.ignore_unknown=type"
-	// drawnSubscribers is how many rows of the pairwise cover a round runs.
-	drawnSubscribers = 4
+	// A round runs only so many rows of the two pairwise covers.
+	drawnSubscribers, drawnBatchSubscribers = 3, 4
 )
 
 // These subscribers are the same in every round.
@@ -54,6 +66,7 @@ var additions = map[string]string{
 	"topics": "language.",
 	// This came with subscribers in Go.
 	"sharing": "language.go subscriber.concurrency subscriber.type subscriber.shared_with app.former_names event.null",
+	"batches": "body.batch publish.many",
 }
 
 // isAvailable reports whether the libraries under test have a feature of
@@ -77,6 +90,9 @@ func drawSubscribers(language string, rng *rand.Rand) map[string]row {
 	drawn := map[string]row{}
 	for i, r := range cover(subscriberDimensions, nil, rng)[:drawnSubscribers] {
 		drawn[fmt.Sprint("drawn", i)] = slices.DeleteFunc(r, func(f feature) bool { return !isAvailable(f) })
+	}
+	for i, r := range cover(batchDimensions, nil, rng)[:drawnBatchSubscribers] {
+		drawn[fmt.Sprint("batch", i)] = append(r, "body.batch")
 	}
 	return drawn
 }
@@ -102,7 +118,10 @@ type topic struct {
 	Sync bool `json:"sync"`
 	// Keys has the events that the app publishes, in one list for each key.
 	Keys        [][]plannedEvent `json:"keys"`
+	Bulk        *bulk            `json:"bulk"`
 	Subscribers []subscriber     `json:"subscribers"`
+	// Tasks are in sharedQueue, and only record that they have run.
+	Tasks []string `json:"tasks"`
 }
 
 type plannedEvent struct {
@@ -110,30 +129,51 @@ type plannedEvent struct {
 	Key   string `json:"key"`
 	Kind  string `json:"kind"`
 	Gate  string `json:"gate"` // it is published when this is open
+	Size  int    `json:"size"` // so many dots follow the label in its value
 }
 
 // The handler of a subscriber waits at the gate, may start a task, and then
 // fails or returns.
 type subscriber struct {
 	Name    string `json:"name"`
+	Batch   bool   `json:"batch"`
 	Options fields `json:"options"`
 	Gate    string `json:"gate"`
 	// Starts is a task in sharedQueue. The handler publishes it for each
 	// refund, with an id that has the task's name and the event's id.
 	Starts string `json:"starts"`
 	// Fail is "once" or "always", and applies to the events whose labels end in
-	// badSuffix.
+	// Bad.
 	Fail string `json:"fail"`
+	Bad  string `json:"bad"`
+	// By is "event" to call the event's fail, or "timeout" to wait until the
+	// call is cancelled. Otherwise the handler raises, and handles no event of
+	// that call.
+	By string `json:"by"`
 }
 
-const badSuffix = ".1"
+func newSubscriber(name, gate string, r row) subscriber {
+	s := subscriber{Name: name, Batch: r.has("body.batch"), Options: r.scope("subscriber"), Gate: gate, Bad: ".1"}
+	s.Fail, _ = r.scope("body")["fail"].(string)
+	s.By, _ = r.scope("body")["by"].(string)
+	if s.By == "timeout" {
+		s.Bad = bulkKey + ".3" // only one event, because each of its calls takes seconds
+	}
+	if r.has("body.pace=quick") {
+		s.Gate = gateOpen
+	}
+	if r.has("body.starts") {
+		s.Starts = "after-" + name
+	}
+	return s
+}
 
 func (s subscriber) group() string { return topicName + "/" + s.Name }
 
 // isPoison reports whether the subscriber's handler never succeeds for an
 // event.
 func (s subscriber) isPoison(label string) bool {
-	return s.Fail == "always" && strings.HasSuffix(label, badSuffix)
+	return s.Fail == "always" && strings.HasSuffix(label, s.Bad)
 }
 
 // eventsOf plans the events of one key. The first two are published
@@ -143,7 +183,7 @@ func eventsOf(key, gate string, kinds ...string) (events []plannedEvent) {
 		if !isAvailable(feature("event." + kind)) {
 			kind = "paid"
 		}
-		e := plannedEvent{fmt.Sprint(key, ".", i), key, kind, gate}
+		e := plannedEvent{Label: fmt.Sprint(key, ".", i), Key: key, Kind: kind, Gate: gate}
 		if i < 2 {
 			e.Gate = gateOpen
 		}
@@ -160,16 +200,13 @@ func newTopic(gate string, subscribers ...map[string]row) *topic {
 	for _, rows := range subscribers {
 		for _, name := range slices.Sorted(maps.Keys(rows)) {
 			r := append(row{patient}, rows[name]...)
-			s := subscriber{Name: name, Options: r.scope("subscriber"), Gate: gate}
-			s.Fail, _ = r.scope("body")["fail"].(string)
-			if r.has("body.pace=quick") {
-				s.Gate = gateOpen
+			if !r.isAvailable() {
+				continue
 			}
-			if r.has("body.starts") {
-				s.Starts = "after-" + name
-			}
-			if r.isAvailable() {
-				t.Subscribers = append(t.Subscribers, s)
+			s := newSubscriber(name, gate, r)
+			t.Subscribers = append(t.Subscribers, s)
+			if s.Starts != "" {
+				t.Tasks = append(t.Tasks, s.Starts)
 			}
 		}
 	}
@@ -180,9 +217,10 @@ func newTopic(gate string, subscribers ...map[string]row) *topic {
 // release, and of another app that shares the topic and a queue.
 func (p *plan) addTopic(a application) (next, other *plan) {
 	p.App["name"] = "shop"
-	p.queues[sharedQueue] = fields{}
+	p.queues[sharedQueue] = fields{"message_max_bytes": messageBytesMax}
 	p.Topic = newTopic(gateStruck, a.subscribers, ofBothApps)
-	p.Topic.Sync = a.syncs
+	p.Topic.Sync, p.Topic.Bulk = a.syncs, newBulk(a.hasLargeItem)
+	p.Topic.Tasks = append(p.Topic.Tasks, bulkTask)
 	p.Topic.Keys = [][]plannedEvent{
 		eventsOf("anna", gateStruck, "paid", "paid", "refunded", "paid"),
 		eventsOf("bert", gateStruck, "paid", "paid", tombstone, "paid"),
@@ -194,6 +232,7 @@ func (p *plan) addTopic(a application) (next, other *plan) {
 	}
 	next.Topic = newTopic(gateStruck, a.subscribers, ofBothApps, ofNextRelease)
 	next.Topic.Sync = true
+	next.Topic.Tasks = append(next.Topic.Tasks, bulkTask)
 	next.Topic.Kinds = append(next.Topic.Kinds, newKind)
 	next.Topic.Keys = [][]plannedEvent{eventsOf("new", gateOpen, newKind, "paid", "refunded")}
 	for _, s := range next.Topic.Subscribers {

@@ -224,50 +224,77 @@ class Call {
     Object.assign(this, { subscriber, job, fields });
   }
 
-  record(what, label, fields) {
+  record(what, { label }, fields) {
     record(`event ${what}`, { label, ...origin, ...this.fields, ...fields });
   }
 
-  begin(label, value, id) {
-    const [kind, values] = value === null ? ["null", []] : [value.type, [value.label]];
-    this.record("begins", label, { kind, values, text: id });
+  /** Each event has its label, id and value. In a batch, it also has `fail`. */
+  async handle(events) {
+    const { by } = this.subscriber;
+    for (const event of events) {
+      const { value, id } = event;
+      const [kind, values] = value === null ? ["null", []] : [value.type, [value.label]];
+      this.record("begins", event, { kind, values, text: id });
+    }
+    for (const event of events) await this.work(event);
+    const failed = events.filter((event) => this.fails(event));
+    if (failed.length > 0 && by !== "event") {
+      if (by === "timeout") await this.pause(() => false);
+      throw new Planned("planned");
+    }
+    for (const event of events) {
+      if (failed.includes(event)) event.fail(new Planned("planned"));
+      else this.record("handled", event);
+    }
   }
 
-  async work(label, value, id) {
-    const { gate, starts } = this.subscriber;
+  async pause(until) {
+    while (!until()) await setTimeout(100, null, { signal: this.job.signal });
+  }
+
+  async work(event) {
+    const [{ gate, starts }, { label, id, value }] = [this.subscriber, event];
     try {
-      while (!isOpen(gate)) await setTimeout(100, null, { signal: this.job.signal });
+      await this.pause(() => isOpen(gate));
       if (starts && value?.type === "refunded") {
         await tasks[starts].publish({ label }, { id: `${starts}-${id}` });
       }
     } catch (error) {
-      this.record("cut", label, { text: describe(error.cause ?? error) });
+      this.record("cut", event, { text: describe(error.cause ?? error) });
       throw error;
     }
   }
 
-  fails(label) {
-    const { fail, name } = this.subscriber;
-    const fails = label.endsWith(".1") && (fail === "always" || (fail && isFirst(label, name)));
-    if (fails) this.record("failed", label);
+  fails(event) {
+    const { fail, bad, name } = this.subscriber;
+    const isBad = fail && event.label.endsWith(bad);
+    const fails = isBad && (fail === "always" || isFirst(event.label, name));
+    if (fails) this.record("failed", event);
     return fails;
   }
 }
 
 function subscribe(subscriber) {
-  const { name, options, starts } = subscriber;
-  if (starts) {
-    tasks[starts] = app.task(starts, { queue: "shared", ...endless }, ({ label }, job) => {
-      record("followed", { name: starts, label, job: job.id });
-    });
+  const { name, options, batch } = subscriber;
+  if (batch) {
+    topic.batchSubscriber(name, convert(options), (events, job) =>
+      new Call(subscriber, job).handle(events.map(withLabel)),
+    );
+  } else {
+    topic.subscriber(name, convert(options), (value, job) =>
+      new Call(subscriber, job).handle([{ label: job.headers.label, id: job.eventId, value }]),
+    );
   }
-  topic.subscriber(name, convert(options), async (value, job) => {
-    const call = new Call(subscriber, job);
-    const { label } = job.headers;
-    call.begin(label, value, job.eventId);
-    await call.work(label, value, job.eventId);
-    if (call.fails(label)) throw new Planned("planned");
-    call.record("handled", label);
+}
+
+function withLabel(event) {
+  const { headers, id, value } = event;
+  return { label: headers.label, id, value, fail: (error) => event.fail(error) };
+}
+
+for (const name of plan.topic?.tasks ?? []) {
+  tasks[name] = app.task(name, { queue: "shared", ...endless }, ({ label }, job) => {
+    record("followed", { name, label, job: job.id });
   });
 }
 
@@ -290,6 +317,32 @@ async function publishEvents(events) {
     } catch (error) {
       if (error instanceof InvalidError) throw error;
       return; // it may still be stored, and must not overtake the next one
+    }
+  }
+}
+
+async function publishBulk(noun, target, items) {
+  async function* pull() {
+    for (const { label, kind, gate, size } of items) {
+      while (!isOpen(gate)) await setTimeout(100);
+      record(`${noun} publish`, { label, kind, ...origin });
+      yield { ...(noun === "event" && { type: kind }), label: label + ".".repeat(size) };
+    }
+  }
+  const optionsOf = (_, index) => {
+    const { label, key } = items[index];
+    return noun === "event" ? { id: label, key, headers: { label } } : { id: label };
+  };
+  const told = await target.publishMany(pull(), optionsOf).then(
+    (stored) => ({ stored, alsoStored: [], unknown: [] }),
+    (error) => (error.name === "PublishManyError" ? error : Promise.reject(error)),
+  );
+  for (const [index, { label, kind }] of items.entries()) {
+    if (index < told.stored || told.alsoStored.includes(index)) {
+      record(`${noun} stored`, { label, kind, text: label });
+    } else {
+      const fate = told.unknown.includes(index) ? "unknown" : "unstored";
+      record(`${noun} ${fate}`, { label, text: describe(told) });
     }
   }
 }
@@ -322,8 +375,7 @@ async function publish(task) {
 function work() {
   const { queues: listed, ...options } = plan.worker;
   const queues = listed?.split(",") ?? plan.tasks.map((task) => task.options.queue);
-  if (plan.topic?.subscribers.some(({ starts }) => starts)) queues.push("shared");
-  if (topic) queues.push(topic.name);
+  if (topic) queues.push("shared", topic.name);
   const slots = Object.fromEntries(queues.map((queue) => [queue, options.concurrency]));
   app.work(slots, { ...convert(options), signals: true });
 }
@@ -341,5 +393,9 @@ if (command === "work") {
 } else if (command === "publish" || command === "deploy") {
   if (plan.topic?.sync) await sync();
   const published = command === "publish" ? plan.tasks.map(publish) : [];
+  if (plan.topic?.bulk) {
+    const { events, jobs } = plan.topic.bulk;
+    published.push(publishBulk("event", topic, events), publishBulk("job", tasks.bulk, jobs));
+  }
   await Promise.all([...published, ...(plan.topic?.keys ?? []).map(publishEvents)]);
 }

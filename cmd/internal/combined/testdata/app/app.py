@@ -23,11 +23,11 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Coroutine, Generator
+from collections.abc import AsyncIterator, Callable, Coroutine, Generator
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta, timezone
 from pathlib import Path
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 
 import mortarmq
 
@@ -282,6 +282,15 @@ tasks = {task["name"]: define(task) for task in plan["tasks"]}
 origin = {"plan": plan["name"], "program": os.environ["COMBINED_PROGRAM"]}
 
 
+class Received(NamedTuple):
+    """An event of either kind of subscriber."""
+
+    label: str
+    id: str
+    value: Any
+    fail: Callable[[Exception], None] | None = None
+
+
 class Call:
     """One call of a subscriber's handler."""
 
@@ -290,51 +299,72 @@ class Call:
         self.job: Any = mortarmq.current_job()
         self.fields = {"name": subscriber["name"], "run": f"{os.getpid()}.{next(run_numbers)}"}
 
-    def record(self, what: str, label: str, **fields: object) -> None:
-        record(f"event {what}", label=label, **origin, **self.fields, **fields)
+    def record(self, what: str, event: Received, **fields: object) -> None:
+        record(f"event {what}", label=event.label, **origin, **self.fields, **fields)
 
-    def begin(self, label: str, value: Any, id: str) -> None:
-        kind, values = (value.type, [value.label]) if value else ("null", [])
-        self.record("begins", label, kind=kind, values=values, text=id)
+    def handle(self, events: list[Received]) -> None:
+        for event in events:
+            kind, values = (event.value.type, [event.value.label]) if event.value else ("null", [])
+            self.record("begins", event, kind=kind, values=values, text=event.id)
+        for event in events:
+            self.work(event)
+        failed = [event for event in events if self.fails(event)]
+        if failed and self.subscriber["by"] != "event":
+            while self.subscriber["by"] == "timeout":
+                self.job.sleep(0.1)
+            raise Planned("planned")
+        for event in events:
+            if event in failed:
+                event.fail(Planned("planned"))
+            else:
+                self.record("handled", event)
 
-    def work(self, label: str, value: Any, id: str) -> None:
+    def work(self, event: Received) -> None:
         starts = self.subscriber["starts"]
         try:
             while not (directory / self.subscriber["gate"]).exists():
                 self.job.sleep(0.1)
-            if starts and value and value.type == "refunded":
-                tasks[starts].options(id=f"{starts}-{id}").publish(label)
+            if starts and event.value and event.value.type == "refunded":
+                tasks[starts].options(id=f"{starts}-{event.id}").publish(event.label)
         except BaseException as error:
-            self.record("cut", label, text=describe(error))
+            self.record("cut", event, text=describe(error))
             raise
 
-    def fails(self, label: str) -> bool:
+    def fails(self, event: Received) -> bool:
         fail, name = self.subscriber["fail"], self.subscriber["name"]
-        if label.endswith(".1") and (fail == "always" or (fail and is_first(label, name))):
-            self.record("failed", label)
+        is_bad = fail and event.label.endswith(self.subscriber["bad"])
+        if is_bad and (fail == "always" or is_first(event.label, name)):
+            self.record("failed", event)
             return True
         return False
 
 
 def subscribe(subscriber: Fields) -> None:
     def handle(value: Any) -> None:
-        call = Call(subscriber)
-        label = call.job.headers["label"]
-        call.begin(label, value, call.job.event_id)
-        call.work(label, value, call.job.event_id)
-        if call.fails(label):
-            raise Planned("planned")
-        call.record("handled", label)
+        job: Any = mortarmq.current_job()
+        Call(subscriber).handle([Received(job.headers["label"], job.event_id, value)])
 
+    def handle_batch(events: list[Any]) -> None:
+        Call(subscriber).handle(
+            [Received(e.headers["label"], e.id, e.value, e.fail) for e in events]
+        )
+
+    name, options = subscriber["name"], convert(subscriber["options"])
+    if subscriber["batch"]:
+        topic.batch_subscriber(name, **options)(handle_batch)
+    else:
+        topic.subscriber(name, **options)(handle)
+
+
+def define_follower(name: str) -> Any:
     def follow(label: str) -> None:
-        record("followed", name=starts, label=label, job=mortarmq.current_job().id)
+        record("followed", name=name, label=label, job=mortarmq.current_job().id)
 
-    if starts := subscriber["starts"]:
-        tasks[starts] = app.task(starts, queue="shared", **endless)(follow)
-    topic.subscriber(subscriber["name"], **convert(subscriber["options"]))(handle)
+    return app.task(name, queue="shared", **endless)(follow)
 
 
 if plan["topic"]:
+    tasks |= {name: define_follower(name) for name in plan["topic"]["tasks"]}
     topic = app.topic(plan["topic"]["name"], union(plan["topic"]["kinds"]))
     for each in plan["topic"]["subscribers"]:
         subscribe(each)
@@ -357,6 +387,38 @@ async def publish_events(events: list[Fields]) -> None:
         except mortarmq.MortarMQError:
             return  # it may still be stored, and must not overtake the next one
         record("event stored", label=label, kind=kind, text=id)
+
+
+def bulk_item(noun: str, item: Fields) -> object:
+    label, kind = item["label"], item["kind"]
+    padded = label + "." * item["size"]
+    if noun == "job":
+        return tasks["bulk"].options(id=label).arguments(padded)
+    value = event_class(kind)(kind, padded)
+    return mortarmq.Event(value, id=label, key=item["key"], headers={"label": label})
+
+
+async def publish_bulk(noun: str, target: Any, items: list[Fields]) -> None:
+    async def pull() -> AsyncIterator[object]:
+        for item in items:
+            while not (directory / item["gate"]).exists():
+                await asyncio.sleep(0.1)
+            record(f"{noun} publish", label=item["label"], kind=item["kind"], **origin)
+            yield bulk_item(noun, item)
+
+    unknown, problem = [], ""
+    try:
+        stored = [*range(await target.apublish_many(pull()))]
+    except mortarmq.PublishManyError as error:
+        stored = [*range(error.stored), *error.also_stored]
+        unknown, problem = error.unknown, describe(error)
+    for index, item in enumerate(items):
+        label = item["label"]
+        if index in stored:
+            record(f"{noun} stored", label=label, kind=item["kind"], text=label)
+        else:
+            fate = "unknown" if index in unknown else "unstored"
+            record(f"{noun} {fate}", label=label, text=problem)
 
 
 async def await_result(handle: Any, label: str) -> None:
@@ -387,7 +449,11 @@ async def publish(task: Fields) -> None:
 
 async def publish_all(planned_tasks: list[Fields]) -> None:
     keys = plan["topic"]["keys"] if plan["topic"] else []
-    await asyncio.gather(*map(publish, planned_tasks), *map(publish_events, keys))
+    publishes = [*map(publish, planned_tasks), *map(publish_events, keys)]
+    if bulk := plan["topic"] and plan["topic"]["bulk"]:
+        publishes.append(publish_bulk("event", topic, bulk["events"]))
+        publishes.append(publish_bulk("job", tasks["bulk"], bulk["jobs"]))
+    await asyncio.gather(*publishes)
 
 
 def main(command: str) -> None:

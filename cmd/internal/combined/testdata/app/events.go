@@ -20,24 +20,38 @@ type order struct {
 	Label string `json:"label"`
 }
 
-type plannedEvent struct{ Label, Key, Kind, Gate string }
+type plannedEvent struct {
+	Label, Key, Kind, Gate string
+	Size                   int
+}
 
 type plannedSubscriber struct {
-	Name, Gate, Starts, Fail string
-	Options                  fields
+	Name, Gate, Starts, Fail, Bad, By string
+	Batch                             bool
+	Options                           fields
 }
 
 type plannedTopic struct {
-	Name        string
-	Kinds       []string
-	Sync        bool
-	Keys        [][]plannedEvent
-	Subscribers []plannedSubscriber
+	Name         string
+	Kinds, Tasks []string
+	Bulk         *struct{ Events, Jobs []plannedEvent }
+	Sync         bool
+	Keys         [][]plannedEvent
+	Subscribers  []plannedSubscriber
 
 	app      *task.App
 	planName string
 	defined  *task.Topic[*order]
 }
+
+// These are set by batches.go, which is left out for a library without batches.
+var (
+	handleBatches func(*plannedTopic, plannedSubscriber, *task.Subscriber[*order])
+	publishBulk   func(*plannedTopic, context.Context)
+)
+
+// batchOptions have a struct of their own in Go.
+var batchOptions = []string{"size", "interval"}
 
 func init() {
 	defineTopic = func(app *task.App, planName string, plan json.RawMessage) topic {
@@ -46,6 +60,9 @@ func init() {
 			log.Fatal(err)
 		}
 		t.defined = task.DefineTopic[*order](t.Name, task.TopicOptions{KindField: "type", Kinds: withoutTombstone(t.Kinds)})
+		for _, name := range t.Tasks {
+			t.defineFollower(name)
+		}
 		for _, s := range t.Subscribers {
 			t.subscribe(s)
 		}
@@ -68,7 +85,7 @@ func (t *plannedTopic) record(what string, f fields) {
 func (s plannedSubscriber) options() task.SubscriberOptions {
 	plain := fields{}
 	for name, value := range s.Options {
-		if !slices.Contains([]string{"start", "order", "ignore_unknown", "type"}, name) {
+		if !slices.Contains([]string{"start", "order", "ignore_unknown", "type"}, name) && !slices.Contains(batchOptions, name) {
 			plain[name] = value
 		}
 	}
@@ -87,29 +104,32 @@ func (s plannedSubscriber) options() task.SubscriberOptions {
 	return options
 }
 
-func (t *plannedTopic) subscribe(s plannedSubscriber) {
-	if s.Starts != "" {
-		options := endless
-		options.Queue = "shared"
-		tasks[s.Starts] = task.Define[arguments, string](s.Starts, options)
-		tasks[s.Starts].Handle(t.app, func(ctx context.Context, args arguments) (string, error) {
-			record("followed", fields{"name": s.Starts, "label": args.Label, "job": task.Current(ctx).JobID()})
-			return "", nil
-		})
-	}
-	subscriber := task.DefineSubscriber[*order](t.defined, s.Name, s.options())
-	subscriber.Handle(t.app, func(ctx context.Context, value *order) error {
-		c, label := t.newCall(s), labelOf(task.Current(ctx).Headers())
-		c.begin(label, value, task.EventID(ctx))
-		if err := c.work(ctx, label, value, task.EventID(ctx)); err != nil {
-			return err
-		}
-		if c.fails(label) {
-			return errPlanned
-		}
-		c.record("handled", label, fields{})
-		return nil
+func (t *plannedTopic) defineFollower(name string) {
+	options := endless
+	options.Queue = "shared"
+	tasks[name] = task.Define[arguments, string](name, options)
+	tasks[name].Handle(t.app, func(ctx context.Context, args arguments) (string, error) {
+		record("followed", fields{"name": name, "label": args.Label, "job": task.Current(ctx).JobID()})
+		return "", nil
 	})
+}
+
+func (t *plannedTopic) subscribe(s plannedSubscriber) {
+	subscriber := task.DefineSubscriber[*order](t.defined, s.Name, s.options())
+	if s.Batch {
+		handleBatches(t, s, subscriber)
+		return
+	}
+	subscriber.Handle(t.app, func(ctx context.Context, value *order) error {
+		return t.newCall(s).handle(ctx, []received{{label: labelOf(task.Current(ctx).Headers()), id: task.EventID(ctx), value: value}})
+	})
+}
+
+// received is an event of either kind of subscriber.
+type received struct {
+	label, id string
+	value     *order
+	fail      func(error) // only in a batch
 }
 
 func labelOf(headers client.Headers) string {
@@ -132,27 +152,51 @@ func (c call) record(what, label string, f fields) {
 	c.topic.record("event "+what, f)
 }
 
-func (c call) begin(label string, value *order, id string) {
-	f := fields{"kind": "null", "text": id}
-	if value != nil {
-		f["kind"], f["values"] = value.Type, []string{value.Label}
+func (c call) handle(ctx context.Context, events []received) error {
+	for _, e := range events {
+		f := fields{"kind": "null", "text": e.id}
+		if e.value != nil {
+			f["kind"], f["values"] = e.value.Type, []string{e.value.Label}
+		}
+		c.record("begins", e.label, f)
 	}
-	c.record("begins", label, f)
+	for _, e := range events {
+		if err := c.work(ctx, e); err != nil {
+			c.record("cut", e.label, fields{"text": fmt.Sprint(err, ": ", context.Cause(ctx))})
+			return err
+		}
+	}
+	failed := make([]bool, len(events))
+	for i, e := range events {
+		failed[i] = c.fails(e.label)
+	}
+	if slices.Contains(failed, true) && c.By != "event" {
+		if c.By == "timeout" {
+			<-ctx.Done()
+			return ctx.Err()
+		}
+		return errPlanned
+	}
+	for i, e := range events {
+		if failed[i] {
+			e.fail(errPlanned)
+		} else {
+			c.record("handled", e.label, fields{})
+		}
+	}
+	return nil
 }
 
-func (c call) work(ctx context.Context, label string, value *order, id string) error {
+func (c call) work(ctx context.Context, e received) error {
 	err := pause(ctx, func() bool { return isOpen(c.Gate) })
-	if err == nil && c.Starts != "" && value != nil && value.Type == "refunded" {
-		_, err = tasks[c.Starts].Publish(ctx, c.topic.app, arguments{label}, task.PublishOptions{ID: c.Starts + "-" + id})
-	}
-	if err != nil {
-		c.record("cut", label, fields{"text": fmt.Sprint(err, ": ", context.Cause(ctx))})
+	if err == nil && c.Starts != "" && e.value != nil && e.value.Type == "refunded" {
+		_, err = tasks[c.Starts].Publish(ctx, c.topic.app, arguments{e.label}, task.PublishOptions{ID: c.Starts + "-" + e.id})
 	}
 	return err
 }
 
 func (c call) fails(label string) bool {
-	fails := strings.HasSuffix(label, ".1") && (c.Fail == "always" || c.Fail != "" && isFirst(label, c.Name))
+	fails := strings.HasSuffix(label, c.Bad) && (c.Fail == "always" || c.Fail != "" && isFirst(label, c.Name))
 	if fails {
 		c.record("failed", label, fields{})
 	}
@@ -201,6 +245,9 @@ func (t *plannedTopic) publish(ctx context.Context) {
 	var keys sync.WaitGroup
 	for _, events := range t.Keys {
 		keys.Go(func() { t.publishEvents(ctx, events) })
+	}
+	if t.Bulk != nil {
+		publishBulk(t, ctx)
 	}
 	keys.Wait()
 }
