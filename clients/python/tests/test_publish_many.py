@@ -1,0 +1,120 @@
+"""Publishing from an iterable."""
+
+import asyncio
+import pickle
+
+import pytest
+from conftest import until
+
+import mortarmq
+from mortarmq import App, Event, PublishManyError, current_job
+from mortarmq._queues.publisher import Publisher
+
+
+@pytest.fixture(params=["blocking", "asyncio"])
+def publish_many(request):
+    async def as_async(items):
+        for item in items:
+            yield item
+
+    if request.param == "blocking":
+        return lambda target, items: target.publish_many(items)
+    return lambda target, items: asyncio.run(target.apublish_many(as_async(items)))
+
+
+def test_items_keep_their_order_and_options(mortarmq_broker, publish_many):
+    app, seen = App(), []
+
+    @app.around_publish
+    def add_tenant(call):
+        call.headers["tenant"] = "acme"
+        yield
+
+    @app.task("mail", priority="low")
+    def mail(n: int) -> None:
+        job = current_job()
+        seen.append((n, job.key, job.priority, job.headers["tenant"]))
+
+    own = mail.options(key="anna", id="two").arguments(2)
+    assert publish_many(mail.options(priority="high"), [0, mail.arguments(n=1), own, own]) == 4
+    assert app.get_queue("default").info().ready == 3
+    with app.worker():
+        until(lambda: len(seen) == 3)
+    assert seen == [(n, key, "high", "acme") for n, key in enumerate(["", "", "anna"])]
+
+
+@pytest.mark.parametrize(("size", "count", "ahead_max"), [(1, 5000, 2000), (500_000, 40, 17)])
+def test_it_pulls_only_a_bounded_part_ahead(
+    mortarmq_broker, publish_many, monkeypatch, size, count, ahead_max
+):
+    post, counts = Publisher._post_batch, {"stored": 0, "ahead": 0}  # noqa: SLF001
+
+    async def count_stored(self, batch):
+        await asyncio.sleep(0.05)  # the broker is slower than the generator
+        outcomes = await post(self, batch)
+        counts["stored"] += len(batch)
+        return outcomes
+
+    def items():
+        for n in range(count):
+            counts["ahead"] = max(counts["ahead"], n - counts["stored"])
+            yield "x" * size
+
+    monkeypatch.setattr(Publisher, "_post_batch", count_stored)
+    assert publish_many(App().topic("texts", str), items()) == count
+    assert counts["stored"] == count and 1 < counts["ahead"] <= ahead_max
+
+
+def broken_source():
+    yield from "ab"
+    raise OSError("the file is gone")
+
+
+@pytest.mark.parametrize(
+    ("items", "cause"), [(broken_source, OSError), (lambda: ["a", "b", 3, "d"], TypeError)]
+)
+def test_a_bad_item_or_source_ends_it(mortarmq_broker, publish_many, items, cause):
+    app = App()
+    texts = app.topic("texts", str)
+    reader = texts.subscriber("reader", start="earliest")(print)
+    app.sync()
+    with pytest.raises(PublishManyError, match="the first 2 items are stored") as raised:
+        publish_many(texts, items())
+    error = pickle.loads(pickle.dumps(raised.value))
+    assert (error.stored, error.also_stored, error.unknown, reader.lag()) == (2, [], [], 2)
+    assert isinstance(raised.value.__cause__, cause)
+
+
+def test_a_refusal_says_which_later_items_are_stored(mortarmq_broker, publish_many):
+    app = App()
+    texts = app.topic("texts", str, message_max_bytes=2000)
+    reader = texts.subscriber("reader", start="earliest")(print)
+    app.sync()
+    with pytest.raises(PublishManyError) as raised:
+        publish_many(texts, (Event("x" * (5000 if n == 3 else 1)) for n in range(10**9)))
+    error = raised.value
+    assert (error.stored, error.unknown) == (3, [])
+    assert error.also_stored == list(range(4, reader.lag() + 1))
+    assert isinstance(error.__cause__, mortarmq.InvalidError)
+
+
+def test_a_lost_response_leaves_items_unknown(mortarmq_broker, publish_many, monkeypatch):
+    async def lose(self, batch):
+        raise mortarmq.UnavailableError("the outcome is unknown")
+
+    monkeypatch.setattr(Publisher, "_post_batch", lose)
+    with pytest.raises(PublishManyError) as raised:
+        publish_many(App(timeout=0.2).topic("numbers", int), range(3))
+    assert (raised.value.stored, raised.value.unknown) == (0, [0, 1, 2])
+    assert raised.value.outcome_unknown
+
+
+def test_mistakes():
+    app = App()
+    mail = app.task("mail")(lambda to: None)
+    with app.testing() as t:
+        with pytest.raises(TypeError, match="not str"):
+            mail.publish_many("anna")
+        with pytest.raises(PublishManyError, match="its own id"):
+            mail.options(id="one").publish_many(["anna", "bert"])
+        assert not t.jobs
