@@ -108,6 +108,15 @@ class TestWithBroker:
         assert list(map(len, calls)) == [10, 10, 5]
         assert (group["ready"], group["in_flight"], group["receives"]) == (1, 0, 0)
 
+    def test_a_worker_stays_ready_during_a_long_interval(self, monkeypatch):
+        monkeypatch.setattr("mortarmq._worker.batch_leases._HEARTBEAT_SECONDS", 0.05)
+        monkeypatch.setattr("mortarmq._worker.worker._SILENCE_SECONDS_MAX", 0.2)
+        app, _, store, calls = warehouse(count=1, interval="1h")
+        with app.worker() as worker:
+            until(lambda: calls and not store.lag())
+            time.sleep(0.4)
+            until(lambda: worker.health().ready)
+
     def test_an_interval_ends(self):
         app, orders, _, calls = warehouse(count=1, interval="100ms")
         with app.worker():

@@ -97,7 +97,15 @@ def show(number: int) -> str:
 def wrong(text: str) -> None: ...
 
 
+@numbers.batch_subscriber("sum", start="earliest", size=10)
+def add_up(events: list[mortarmq.Event[int]]) -> int:
+    return sum(event.value for event in events)
+
+
 def events() -> None:
+    assert_type(add_up([mortarmq.Event(1)]), int)
+    assert_type(numbers.publish_many([1, mortarmq.Event(2, key="anna")]), int)
+    numbers.publish_many(["1"])  # type: ignore[list-item]
     assert_type(numbers.publish(1, key="anna"), str)
     assert_type(show(1), str)
     numbers.publish("1")  # type: ignore[arg-type]

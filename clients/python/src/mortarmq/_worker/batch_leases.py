@@ -8,6 +8,7 @@ its outcome is known. It then gets a `Lease` of its own, which is settled like t
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import math
 import time
 from collections.abc import Awaitable, Callable, Collection
@@ -17,7 +18,7 @@ from logging import DEBUG, INFO, WARNING
 from typing import Any, cast
 
 from .._errors import InvalidError, MortarMQError
-from .._loop import io_loop, note
+from .._loop import note
 from .._queues.held import AfterSettle, CancelReason, HeldJob
 from .._tasks.splitting import Outage, Split, Verdict
 from .._values import JSON
@@ -32,6 +33,8 @@ _SENDERS_MAX = 8
 _PROBE_SECONDS = 60
 # Such a broker does not say that it has cut a response short, which it does at 2 MiB.
 _CUT_SHORT_BYTES = 1 << 20
+# A worker counts as ready only while the broker responds, so a long rest needs some requests.
+_HEARTBEAT_SECONDS = 5
 
 
 @dataclass(slots=True, eq=False)
@@ -68,7 +71,8 @@ class BatchLeases(Leases):
         self._between_calls = 0  # the batches that wait for the runner
         self._size = self._options.size  # of the next batch; it is lower after a suspect
         self._outage = Outage()
-        self._rest: asyncio.TimerHandle | None = None
+        self._rest: asyncio.Task[None] | None = None  # runs until `_rest_until`
+        self._rest_until = 0.0
         self._has_more = False  # the broker has cut its last response short
         self._has_key_runs = True
         self._probe_at = -math.inf
@@ -212,13 +216,15 @@ class BatchLeases(Leases):
     def _rest_after(self, batch: _Batch, pause: float) -> None:
         """Receive nothing during an outage's pause, or during the subscriber's interval."""
         if seconds := max(pause, self._options.interval * batch.has_drained):
-            end = io_loop().time() + seconds
-            if self._rest:
-                end = max(end, self._rest.when())
-                self._rest.cancel()
-            self._rest = io_loop().call_at(end, self._end_rest)
+            self._rest_until = max(self._rest_until, time.monotonic() + seconds)
+            self._rest = self._rest or self._spawn(self._wait_out_rest())
 
-    def _end_rest(self) -> None:
+    async def _wait_out_rest(self) -> None:
+        while not self._stops and (left := self._rest_until - time.monotonic()) > 0:
+            await self._until(lambda: self._stops, min(left, _HEARTBEAT_SECONDS))
+            if left > 2 * _HEARTBEAT_SECONDS and not self._stops:
+                with contextlib.suppress(MortarMQError):
+                    await self._call("GET", timeout=self.patience())
         self._rest = None
         self._slots.changed()
 
@@ -276,10 +282,9 @@ class BatchLeases(Leases):
         if not answer:
             return answer
         self._has_more = "next_more" in answer
-        has_error = any("error" in item for item in answer["items"])
         for lease in leases:
             del self._kept[lease]
-            if has_error:  # repeating an ack that has counted does no harm
+            if answer["failed"]:  # repeating an ack that has counted does no harm
                 self._set_outcome(lease, None)
             else:
                 self._move(lease, State.GONE)
