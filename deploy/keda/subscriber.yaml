@@ -58,5 +58,6 @@ spec:
         authMode: bearer
         valueLocation: runnable
         # For pods that handle 10 events at once. For a batch subscriber, use
-        # several times its size.
+        # several times its size. If that subscriber has an order, also read
+        # lag in place of runnable, which counts each key only once.
         targetValue: "8"
