@@ -78,7 +78,7 @@ func (a *App) Check(ctx context.Context, opt CheckOptions) error {
 	switch {
 	case a.c == nil:
 		return errNoClient
-	case len(a.routes) == 0:
+	case len(a.routes)+len(a.subscriptions) == 0:
 		return errors.New("mortarmq: the app handles no task: call Handle of a task first")
 	case opt.Sample < 0:
 		return errors.New("mortarmq: CheckOptions.Sample is negative")

@@ -58,10 +58,11 @@ func (a *App) hintAtBottleneck(ctx context.Context, queue string, opt *client.Wo
 	}
 	text := "the worker has a backlog of very short jobs, and mostly waits for the broker. With WorkAhead and more Slots it would be many times faster"
 	if a.subscriptions[opt.Group] != nil {
+		queue = opt.Group
 		text += ", and so would a subscriber with HandleBatch"
 	}
 	if a.warned.add("", "the hint") {
-		a.log().InfoContext(ctx, text, "queue", cmp.Or(opt.Group, queue))
+		a.log().InfoContext(ctx, text, "queue", queue)
 	}
 }
 

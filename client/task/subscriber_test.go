@@ -7,6 +7,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -143,6 +144,7 @@ func TestSubscriberSettings(t *testing.T) {
 		wantSetting(want)
 	}
 	wantCount(t, s.log, "level=", 0)
+	s.check(s.Check(ctx, task.CheckOptions{Output: io.Discard, Progress: io.Discard}))
 
 	s.check(c.SetGroup(ctx, "orders/billing", client.Settings{"delivery_max_attempts": "3"}))
 	s.startAndAwait()()
@@ -173,6 +175,18 @@ func TestPublisherSyncsRetention(t *testing.T) {
 	wantText(t, settingsText(must(c.Queue(ctx, "orders")).Settings), "retention_ms=0 ")
 	s.sync()
 	wantText(t, settingsText(must(c.Queue(ctx, "orders")).Settings), "retention_ms=3600000 ")
+}
+
+// Goal: if two apps start together, the one whose mark was overwritten warns.
+func TestOwnerIsReadAgain(t *testing.T) {
+	inVirtualTime(t, task.AppOptions{Name: "mail"}, func(s *service, c *client.Client) {
+		s.subscribe("on_order", earliest, nil)
+		s.startAndAwait()
+		mark := map[string]*string{"mortarmq-subscriber:on_order": new("billing")}
+		must(admin.Through(c).ChangeTopic(s.t.Context(), "orders", api.TopicChange{Attributes: mark}))
+		time.Sleep(6 * time.Second)
+		wantCount(s.t, s.log, "each get only a part of the events", 1)
+	})
 }
 
 // Goal: only the app that had a subscriber advises to delete it, and an unnamed

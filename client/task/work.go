@@ -155,7 +155,11 @@ func (a *App) runWorker(ctx context.Context, queue string, opt client.WorkerOpti
 		return err
 	}
 	onStart()
-	defer a.watchStop(ctx, cmp.Or(opt.Group, queue), w.Stats)()
+	name := queue
+	if a.subscriptions[opt.Group] != nil {
+		name = opt.Group
+	}
+	defer a.watchStop(ctx, name, w.Stats)()
 	running, stop := context.WithCancel(ctx)
 	defer stop()
 	meter := new(jobMeter)
