@@ -77,14 +77,14 @@ type batching struct {
 	newCall func(size int) batchCall
 }
 
-func (d *subscriberDefinition) subscribeBatches(app *App, opt BatchOptions, newCall func(int) batchCall) {
+func (s *subscriberDefinition) subscribeBatches(app *App, opt BatchOptions, newCall func(int) batchCall) {
 	if opt.Size < 0 || opt.Size > wire.MaxReceiveMsgs || opt.Interval < 0 {
-		panic(fmt.Sprintf("mortarmq: subscriber %q: the Size of a batch is from 1 to %d, and its Interval is not negative", d.name, wire.MaxReceiveMsgs))
+		panic(fmt.Sprintf("mortarmq: subscriber %q: the Size of a batch is from 1 to %d, and its Interval is not negative", s.name, wire.MaxReceiveMsgs))
 	}
 	if opt.Size == 0 {
 		opt.Size = defaultBatchSize
 	}
-	d.subscribe(app).batches = &batching{opt, newCall}
+	s.subscribe(app).batches = &batching{opt, newCall}
 }
 
 // batch is the events of one receive, or of a test, while they are handled.

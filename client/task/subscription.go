@@ -40,18 +40,19 @@ type subscription struct {
 	skipped []string // the unknown kinds that it has logged
 }
 
-func (d *subscriberDefinition) subscribe(app *App) *subscription {
-	if app.subscriptions[d.name] != nil {
-		panic(fmt.Sprintf("mortarmq: two subscribers are named %q", d.name))
+func (s *subscriberDefinition) subscribe(app *App) *subscription {
+	if app.subscriptions[s.name] != nil {
+		panic(fmt.Sprintf("mortarmq: two subscribers are named %q", s.name))
 	}
-	d.topic.declare(app)
-	own := d.opt.ofTask()
+	s.topic.declare(app)
+	own := s.opt.ofTask()
 	own.AtMostOnce = new(false) // or the app's default would also turn the retries off
 	own = own.withDefaults(app)
-	s := &subscription{subscriberDefinition: d, strictness: strictness{app, kindSubscriber, d.name, app.rules & eventRules}, settings: retrySettings(own)}
-	s.route = route{Options: Options{Timeout: own.Timeout, RejectOn: own.RejectOn, RetryOn: own.RetryOn}, rules: s.rules}
-	app.subscriptions[d.name] = s
-	return s
+	handled := &subscription{subscriberDefinition: s, settings: retrySettings(own)}
+	handled.strictness = strictness{app, kindSubscriber, s.name, app.rules & eventRules}
+	handled.route = route{Options: Options{Timeout: own.Timeout, RejectOn: own.RejectOn, RetryOn: own.RetryOn}, rules: handled.rules}
+	app.subscriptions[s.name] = handled
+	return handled
 }
 
 // retrySettings returns the settings of a group that retries as o says.
