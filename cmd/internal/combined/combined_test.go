@@ -38,7 +38,13 @@ func draw(language string, d disturbance, seed uint64) application {
 	app := append(row{languageFeature(language)}, apps[(seed+salt)%uint64(len(apps))]...)
 	_, ofTasks := dimensionsOf(language)
 	rng := rand.New(rand.NewPCG(seed, salt))
-	return application{language, d, app, drawTasks(ofTasks, app, rng), drawSubscribers(language, rng), rng.IntN(2) == 0, rng.IntN(2) == 0}
+	a := application{language: language, disturbance: d, app: app, tasks: drawTasks(ofTasks, app, rng)}
+	a.subscribers, a.syncs, a.hasLargeItem = drawSubscribers(language, rng), rng.IntN(2) == 0, rng.IntN(2) == 0
+	// The other app costs a further process. So each disturbance has it in only
+	// one of the three libraries, and the seeds take them in turn.
+	turn := seed + uint64(crc32.ChecksumIEEE([]byte(d.name)))
+	a.hasOtherApp = d.name == "deploy" || languages[turn%3] == language
+	return a
 }
 
 // Goal: the promises of the manual hold for each pair of features, under each

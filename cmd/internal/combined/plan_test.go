@@ -87,7 +87,7 @@ type op struct {
 	Size     int    `json:"size"`
 }
 
-// newPlans returns no next and no other plan for a library without subscribers.
+// newPlans returns nil for a next release or another app that the round lacks.
 func newPlans(a application) (p, next, other *plan) {
 	app := a.app
 	p = &plan{Name: firstPlan, App: fields{"edition": "0.9"}, Worker: fields{"concurrency": 128, "lease": shortLease, "grace": grace.String()}}

@@ -28,6 +28,7 @@ type application struct {
 	subscribers  map[string]row // by name. It is nil for a library without them
 	syncs        bool           // the app runs its sync before its first worker starts
 	hasLargeItem bool           // the broker rejects an item of each publish_many
+	hasOtherApp  bool
 }
 
 // round is one run of an application under its disturbance.
@@ -57,7 +58,7 @@ func play(t *testing.T, dir string, a application) *evidence {
 	defer r.client.Close()
 	defer r.link.Close()
 
-	r.startOtherApp()
+	r.prepareTopic()
 	publisher := r.launch(r.plan, "publisher", false, r.script("publish"))
 	early := 0
 	for _, t := range r.plan.Tasks {

@@ -23,12 +23,24 @@ func rawEvents() []plannedEvent {
 	return eventsOf("raw", gateHealed, "paid", "paid", tombstone, "refunded")
 }
 
+// prepareTopic lets the other app create the topic, if the round has one.
+func (r *round) prepareTopic() {
+	switch {
+	case r.plan.Topic == nil:
+		return
+	case r.other != nil:
+		r.startOtherApp()
+	default:
+		_, err := r.client.Declare(r.Context(), topicName, 1)
+		r.check(err)
+	}
+	// As for the queues, probation would hold last attempts back.
+	r.check(r.client.SetTopic(r.Context(), topicName, client.Settings{"probation": "0", "message_max_bytes": messageBytesMax}))
+}
+
 // startOtherApp returns when the other app has started its worker on a broker
 // without the topic, has published its first events, and has run its sync.
 func (r *round) startOtherApp() {
-	if r.other == nil {
-		return
-	}
 	r.otherWorker = r.launch(r.other, "other", false, r.script("serve"))
 	r.until("the other app has run its sync", func() bool {
 		if r.otherWorker.hasEnded() {
@@ -36,8 +48,6 @@ func (r *round) startOtherApp() {
 		}
 		return r.readDiary().has("synced")
 	})
-	// As for the queues, probation would hold last attempts back.
-	r.check(r.client.SetTopic(r.Context(), topicName, client.Settings{"probation": "0", "message_max_bytes": messageBytesMax}))
 }
 
 // publishRaw publishes the events that wait for a gate as curl would, so that

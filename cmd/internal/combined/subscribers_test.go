@@ -43,10 +43,10 @@ const (
 	patient  = "subscriber.start=earliest subscriber.attempts=0 subscriber.timeout=5m subscriber.backoff=100ms subscriber.backoff_max=200ms"
 	tolerant = "subscriber.ignore_unknown=type"
 	// A round runs only so many rows of the two pairwise covers.
-	drawnSubscribers, drawnBatchSubscribers = 3, 4
+	drawnSubscribers, drawnBatchSubscribers = 2, 3
 )
 
-// These subscribers are the same in every round.
+// These subscribers are not drawn.
 var (
 	// ofBothApps have one name in both apps, by mistake or on purpose.
 	ofBothApps = map[string]row{
@@ -218,7 +218,11 @@ func newTopic(gate string, subscribers ...map[string]row) *topic {
 func (p *plan) addTopic(a application) (next, other *plan) {
 	p.App["name"] = "shop"
 	p.queues[sharedQueue] = fields{"message_max_bytes": messageBytesMax}
-	p.Topic = newTopic(gateStruck, a.subscribers, ofBothApps)
+	var shared map[string]row
+	if a.hasOtherApp {
+		shared, other = ofBothApps, newOtherPlan(p)
+	}
+	p.Topic = newTopic(gateStruck, a.subscribers, shared)
 	p.Topic.Sync, p.Topic.Bulk = a.syncs, newBulk(a.hasLargeItem)
 	p.Topic.Tasks = append(p.Topic.Tasks, bulkTask)
 	p.Topic.Keys = [][]plannedEvent{
@@ -230,7 +234,7 @@ func (p *plan) addTopic(a application) (next, other *plan) {
 	if renamed.isAvailable() {
 		maps.Copy(next.App, renamed.scope("app"))
 	}
-	next.Topic = newTopic(gateStruck, a.subscribers, ofBothApps, ofNextRelease)
+	next.Topic = newTopic(gateStruck, a.subscribers, shared, ofNextRelease)
 	next.Topic.Sync = true
 	next.Topic.Tasks = append(next.Topic.Tasks, bulkTask)
 	next.Topic.Kinds = append(next.Topic.Kinds, newKind)
@@ -238,12 +242,15 @@ func (p *plan) addTopic(a application) (next, other *plan) {
 	for _, s := range next.Topic.Subscribers {
 		s.Options["backoff_max"] = "300ms" // a change for sync to apply
 	}
+	return next, other
+}
 
-	other = &plan{Name: "other", App: fields{"name": "audit", "edition": "0.9"}, Tasks: []*task{}}
+func newOtherPlan(p *plan) *plan {
+	other := &plan{Name: "other", App: fields{"name": "audit", "edition": "0.9"}, Tasks: []*task{}}
 	other.Worker = fields{"concurrency": 4, "lease": p.Worker["lease"], "grace": p.Worker["grace"], "queues": topicName + "," + sharedQueue}
 	other.Topic = newTopic(gateOpen, ofBothApps, ofOtherApp)
 	other.Topic.Keys = [][]plannedEvent{eventsOf("carl", gateStruck, "paid", "paid", "paid")}
-	return next, other
+	return other
 }
 
 func (t *topic) subscriber(name string) (subscriber, bool) {
