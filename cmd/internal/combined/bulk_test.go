@@ -33,6 +33,8 @@ func newBulk(hasLargeItem bool) *bulk {
 	}
 	kinds := slices.Repeat([]string{"paid"}, bulkItems)
 	b := &bulk{eventsOf(bulkKey, gateStruck, kinds...), eventsOf("job", gateStruck, kinds...)}
+	// So the first batch has events on both sides of the bad one.
+	b.Events[2].Gate = gateOpen
 	if hasLargeItem {
 		b.Events[bulkItems-3].Size, b.Jobs[bulkItems-3].Size = largeBytes, largeBytes
 	}

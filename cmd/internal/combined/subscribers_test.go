@@ -43,11 +43,14 @@ const (
 	patient  = "subscriber.start=earliest subscriber.attempts=0 subscriber.timeout=5m subscriber.backoff=100ms subscriber.backoff_max=200ms"
 	tolerant = "subscriber.ignore_unknown=type"
 	// A round runs only so many rows of the two pairwise covers.
-	drawnSubscribers, drawnBatchSubscribers = 2, 3
+	drawnSubscribers, drawnBatchSubscribers = 2, 2
 )
 
 // These subscribers are not drawn.
 var (
+	// keyRuns fails an event in the middle of several of its key. That takes
+	// three features together, which pairs would seldom bring about.
+	keyRuns = row{"body.batch", "subscriber.order=key", "body.fail=once body.by=event"}
 	// ofBothApps have one name in both apps, by mistake or on purpose.
 	ofBothApps = map[string]row{
 		"mistaken": {tolerant},
@@ -87,7 +90,7 @@ func drawSubscribers(language string, rng *rand.Rand) map[string]row {
 	if language == celery || !isAvailable(languageFeature(language)) {
 		return nil
 	}
-	drawn := map[string]row{}
+	drawn := map[string]row{"keyed": keyRuns}
 	for i, r := range cover(subscriberDimensions, nil, rng)[:drawnSubscribers] {
 		drawn[fmt.Sprint("drawn", i)] = slices.DeleteFunc(r, func(f feature) bool { return !isAvailable(f) })
 	}
