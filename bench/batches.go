@@ -43,11 +43,11 @@ var singleWays = []readingWay{
 }
 
 func (r *run) batches(ctx context.Context) error {
-	return r.readBacklogs(ctx, "one reader, thousand events a second", slices.Concat(singleWays, batchWays))
+	return r.readBacklogs(ctx, "one reader", slices.Concat(singleWays, batchWays))
 }
 
 func (r *run) slowBatches(ctx context.Context) error {
-	return r.readBacklogs(ctx, "one reader on the slow disk, thousand events a second", batchWays)
+	return r.readBacklogs(ctx, "one reader, slow disk", batchWays)
 }
 
 // readBacklogs measures how fast one process reads stored events, with an empty
@@ -84,17 +84,17 @@ func (r *run) readBacklogs(ctx context.Context, title string, ways []readingWay)
 		sinks = append(sinks, [2]string{"into PostgreSQL", url})
 	}
 
-	figures, ratios := &table{title: title}, &table{title: strings.Split(title, ",")[0] + ": divided"}
+	figures, ratios := &table{title: title + ", thousand events a second"}, &table{title: title + ": ours divided by theirs"}
 	languages := []string{"Python", "TypeScript", "Go"}
-	for round, language := range slices.Repeat(languages, r.rounds) {
-		for _, sink := range sinks {
+	for turn, language := range slices.Repeat(languages, r.rounds) {
+		for column, sink := range sinks {
 			for _, w := range ways {
 				row := language + ", " + w.name
 				isInstalled := addrs[w.system] != "" && (language == "Go" || d.has(python))
 				if !isInstalled || !r.takesPart(row) {
 					continue
 				}
-				group := fmt.Sprint(w.way, round, len(sink[1])) // a new group starts at the first event
+				group := fmt.Sprintf("%s-%d-%d", w.way, turn, column) // a new group starts at the first event
 				rate, err := r.readBacklog(ctx, d, language, w, "BENCH_ADDR="+addrs[w.system], "BENCH_SINK="+sink[1], "BENCH_GROUP="+group)
 				if err != nil {
 					return fmt.Errorf("%s: %w", row, err)
