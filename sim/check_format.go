@@ -67,7 +67,7 @@ func (c *versionWatch) beforeEffects(n *simNode, _ []net.Request, disks []disk.R
 }
 
 // unreleasedVersion has whatever no release can read.
-const unreleasedVersion uint8 = 10
+const unreleasedVersion uint8 = 11
 
 // opFeatures recognizes the ops of each version, which it names after its main
 // feature. A row says where the version before it ends, so that it also catches
@@ -117,16 +117,17 @@ var opFeatures = [...]struct {
 		}
 		return o.WorkflowChange().Action > op.WorkflowWrite
 	}},
-	{unreleasedVersion, func(o *op.Op) bool {
-		return o.Kind > op.KindLimit || o.Cause > op.CauseHoles || o.Kind == op.KindNack && o.Reason > op.NackDecline ||
-			hasFieldOf(o, unreleasedVersion) || hasStep(o, func(s op.Step) bool { return s.Action > op.ActionPostpone }) ||
-			o.WorkflowChange().Action > op.WorkflowMeter
-	}},
+	{feature.Forks, func(o *op.Op) bool { return o.WorkflowChange().Action > op.WorkflowMeter }},
 	{feature.QuestionIDs, func(o *op.Op) bool {
 		c := o.WorkflowChange()
 		return c.Action == op.WorkflowSignal && c.Question
 	}},
 	{feature.DroppedResults, func(o *op.Op) bool { return o.Kind == op.KindAck && o.Reason != 0 }},
+	{unreleasedVersion, func(o *op.Op) bool {
+		return o.Kind > op.KindLimit || o.Cause > op.CauseHoles || o.Kind == op.KindNack && o.Reason > op.NackDecline ||
+			hasFieldOf(o, unreleasedVersion) || hasStep(o, func(s op.Step) bool { return s.Action > op.ActionPostpone }) ||
+			o.WorkflowChange().Action > op.WorkflowFork
+	}},
 }
 
 // hasStep reports whether o is a Deal with a step that matches.

@@ -93,4 +93,6 @@ const (
 	CancelVoidsChunks uint8 = 10 // a stream that ends voids the open chunks of cancelled descendants
 	QuestionIDs       uint8 = 10 // a signal can be the answer to one opening of a question
 	DroppedResults    uint8 = 10 // a group remembers that a full disk has cost a job its result
+
+	MaxStarted uint8 = 11 // the setting max_started limits the jobs of a queue that have started and are not settled
 )

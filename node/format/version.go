@@ -37,9 +37,11 @@ const (
 	VersionNinth = op.VersionNinth
 	// VersionTenth has the layouts that formats.md lists under "Version 10".
 	VersionTenth = op.VersionTenth
+	// VersionEleventh has the layouts that formats.md lists under "Version 11".
+	VersionEleventh = op.VersionEleventh
 
 	// versionLast is the latest version of this list.
-	versionLast = VersionTenth
+	versionLast = VersionEleventh
 )
 
 const (

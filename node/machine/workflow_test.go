@@ -21,7 +21,7 @@ type workflowLog struct {
 	parents, children op.GroupID
 }
 
-func newWorkflowLog(t testing.TB) *workflowLog { return newWorkflowLogOf(t, op.VersionTenth) }
+func newWorkflowLog(t testing.TB) *workflowLog { return newWorkflowLogOf(t, op.VersionEleventh) }
 
 func newWorkflowLogOf(t testing.TB, version uint8) *workflowLog {
 	l := &workflowLog{log: newLog(t, op.Settings{Version: version})}

@@ -25,3 +25,6 @@ const VersionNinth uint8 = 9
 
 // VersionTenth is format.VersionTenth, likewise.
 const VersionTenth uint8 = 10
+
+// VersionEleventh is format.VersionEleventh, likewise.
+const VersionEleventh uint8 = 11

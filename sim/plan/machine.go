@@ -31,7 +31,7 @@ var machineKinds = []*Kind{{Name: "act", About: Load,
 // jobs are workflows, unless it has a queue event.
 func DrawMachine(seed uint64) *Plan {
 	r := prng.New(seed).Fork("machine")
-	p := &Plan{Seed: seed, Expect: ExpectHeld, Knobs: []Arg{num("machine", 1), num("format_version", pick(r, 0, 0, 0, 0, 9, 8, 7, 6))}}
+	p := &Plan{Seed: seed, Expect: ExpectHeld, Knobs: []Arg{num("machine", 1), num("format_version", pick(r, 0, 0, 0, 0, 0, 10, 9, 8, 7, 6))}}
 	p.setKnob("variety", pick(r, 0, 0, 1)) // checkpoints double the cost
 	g := generator{plan: p, kinds: kinds}
 	p.setKnob("entities", pick(r, 0, 1))
