@@ -115,8 +115,8 @@ func (s *Set) SetLogVersion(version uint8) {
 	}
 }
 
-// SetRoom says how much disk space the compaction of sparse shared segments may
-// use. Compacted tails exist twice until the next checkpoint.
+// SetRoom says how much disk space the compaction of shared tails may use.
+// Compacted tails exist twice until the next checkpoint.
 func (s *Set) SetRoom(bytes int64) {
 	s.compactor.room = bytes
 	s.shared.roomKnown = true

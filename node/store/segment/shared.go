@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sort"
 
+	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/internal/container"
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -143,7 +144,10 @@ func (h *sharedSegments) isLong(p *partition) bool {
 	if p.tail.dirtyBytes <= carry && h.hasMany() && len(p.shared.tails) < format.SharedTailsMax {
 		long *= sharedFactor
 	}
-	return p.tail.dirtyBytes+p.shared.bytes() >= long || p.endsBeforeGap() || p.endsBeforeHoles() || p.written < p.shared.layOutTo
+	// Shared tails exist twice from that write until the next checkpoint, and
+	// no publish has reserved the space for the second copy.
+	isWorthWrite := p.tail.dirtyBytes+p.shared.bytes() >= long && (!p.hasShared() || h.hasRoomToLeave(p))
+	return isWorthWrite || p.endsBeforeGap() || p.endsBeforeHoles() || p.written < p.shared.layOutTo
 }
 
 // isFull reports whether shared segments have enough to write.
@@ -294,6 +298,11 @@ func (h *sharedSegments) firstToCompact(p *partition) int {
 	}
 
 	tails := p.shared.tails
+	// A merge may take all tails, and they exist twice until the next
+	// checkpoint. Taking the last one is enough to let p be shared again.
+	if !h.hasRoomToLeave(p) {
+		return len(tails) - 1
+	}
 	first := len(tails) / 2
 	after := p.tail.dirtyBytes
 	for i := len(tails) - 1; i >= 0; i-- {
@@ -455,7 +464,11 @@ func (h *sharedSegments) beginCollecting() {
 // in addition to those that other partitions may be compacting.
 func (h *sharedSegments) hasRoomToLeave(p *partition) bool {
 	others := int64(h.set.writes.load()) * max(p.shared.bytes(), writeFactor*h.set.options.CarryBytes)
-	return !h.roomKnown || others+p.shared.bytes() <= h.room
+	bytes := others + p.shared.bytes()
+	// Each segment that they fill ends within a block, and so does its index.
+	// Two segments in a row hold more than SegmentMaxBytes.
+	bytes += bytes / (h.set.options.SegmentMaxBytes / 2) * 2 * disk.Alignment
+	return !h.roomKnown || bytes <= h.room
 }
 
 // continueLeaving starts the compaction of further queued partitions, as long

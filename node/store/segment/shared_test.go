@@ -244,3 +244,20 @@ func TestSparseSegmentsWaitForRoom(t *testing.T) {
 	}
 	w.checkSharers(2, 100)
 }
+
+// Goal: long tails go to segments of their own only when the disk has room for
+// them twice.
+func TestLongTailsWaitForRoom(t *testing.T) {
+	for _, room := range []int64{0, 1 << 30} {
+		w := newWorld(t, 5, sharingOptions())
+		w.recover(nil)
+		w.s.SetRoom(room)
+		for seq := op.Sequence(1); seq <= 9; seq++ {
+			w.share(seq, 900)
+		}
+		if own, _ := w.files(); (own > 0) != (room > 0) {
+			t.Fatalf("%d segments are written, with room for %d bytes", own, room)
+		}
+		w.checkSharers(9, 900)
+	}
+}
