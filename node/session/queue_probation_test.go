@@ -26,6 +26,7 @@ type crewWorker struct {
 	slots  int
 	takes  clock.Duration
 	fails  func(seq uint64) bool
+	checks bool // it checks replays, so only such workers get its jobs again
 	asking bool
 	jobs   []crewJob
 	starts []clock.Instant
@@ -97,6 +98,11 @@ func (c *crew) step(w *crewWorker) {
 	}
 	for ; len(w.jobs) > 0 && w.jobs[0].ends <= c.now.Mono; w.jobs = w.jobs[1:] {
 		j := &w.jobs[0]
+		if w.checks {
+			job := op.Origin{Group: op.GroupID(j.SubscriptionID), Sequence: op.Sequence(j.Sequence)}
+			begin := op.WorkflowChange{Action: op.WorkflowBegin, Job: job, Delivery: op.DeliveryID(j.DeliveryID), Checked: true}
+			c.Propose(&op.Op{Kind: op.KindWorkflow, Workflow: begin.Append(nil)}, Ref{})
+		}
 		o := op.Op{Kind: op.KindAck, Group: op.GroupID(j.SubscriptionID), Sequence: op.Sequence(j.Sequence), Delivery: op.DeliveryID(j.DeliveryID)}
 		if w.fails != nil && w.fails(j.Sequence) {
 			o.Kind = op.KindNack
@@ -108,6 +114,9 @@ func (c *crew) step(w *crewWorker) {
 		m := wire.Receive{Topic: []byte("jobs"), ID: c.receives, MaxMsgs: uint16(free), LeaseMillis: 3_600_000, Flags: wire.FlagReceiveWait}
 		if w.name != "-" {
 			m.Flags, m.Worker = m.Flags|wire.FlagReceiveWorker, []byte(w.name)
+		}
+		if w.checks {
+			m.Flags |= wire.FlagReceiveWorkflows | wire.FlagReceiveChecks
 		}
 		c.send(w.peer, m.Append(nil))
 		w.asking = true
@@ -261,6 +270,17 @@ func TestAllWorkersFail(t *testing.T) {
 		c.wantOnProbation(0)
 		c.wantEnds(0, 30)
 	}
+}
+
+// Goal: a last attempt does not wait for a healthy worker that is too old to
+// get its job.
+func TestLastAttemptBesideOlderWorker(t *testing.T) {
+	c := newCrew(t, op.VersionEighth, 6)
+	c.hire("new", 6, 0, always).checks = true
+	c.work(100 * clock.Millisecond)
+	c.hire("old", 1, 0, nil)
+	c.work(45 * clock.Second)
+	c.wantEnds(0, 6)
 }
 
 // Goal: a few poison jobs put nobody on probation, however often they fail.

@@ -174,7 +174,8 @@ func (d *dispatch) start(job machine.PlannedJob) bool {
 	}
 	if d.gs.isDoubted(r.worker, d.group.id) {
 		d.doubted = r.worker
-		if d.awaitsSoundWorker(s, job.Sequence) {
+		// A job must not wait for workers that are too old to run it.
+		if d.awaitsSoundWorker(s, job.Sequence) && d.gs.knowsSoundWorkerWith(need.ability, r.worker.pool, d.group) {
 			r = d.otherTaker(r, rec.ContentSize(), func(r *receive) bool { return need.suitsReceive(r) && !d.gs.isDoubted(r.worker, d.group.id) })
 		}
 	}

@@ -142,6 +142,12 @@ func (gs *Groups) hasSoundWorker(pool *workerPool, id op.GroupID) bool {
 	return g != nil && g.inherited > 0
 }
 
+// knowsSoundWorkerWith reports whether a worker that is not failing may have an
+// ability. Those that hold the last leader's jobs may have any.
+func (gs *Groups) knowsSoundWorkerWith(ability Ability, pool *workerPool, g *group) bool {
+	return g.inherited > 0 || slices.Max(pool.soundByAbility[ability:]) > 0
+}
+
 // isDoubted reports whether a worker is failing beside a sound one.
 func (gs *Groups) isDoubted(w *worker, id op.GroupID) bool {
 	if !w.isFailing() || w.name == "" {

@@ -44,6 +44,7 @@ type workerPool struct {
 	onProbation, others container.List[worker]
 	// Those that are not failing. The absent ones are by absentSince.
 	sound, soundAbsent container.List[worker]
+	soundByAbility     [HonoursFacts + 1]int // counts the workers in those two lists
 
 	absent  int
 	leaving container.List[worker] // absent and not known to be gone, by absentSince
@@ -67,6 +68,7 @@ type worker struct {
 
 	inPool, inSound, inAbsent, inLeaving container.Link[worker]
 	soundList                            *container.List[worker] // that inSound is in, or nil
+	soundAbility                         Ability                 // under which pool.soundByAbility counts it
 
 	receives            int
 	assigned            int // of receives, those whose Deal is in the log's queue
@@ -169,6 +171,13 @@ func (w *worker) isGone(now clock.Instant) bool {
 
 // listAsSound moves a worker to a list of sound ones, or with nil to none.
 func (w *worker) listAsSound(list *container.List[worker]) {
+	if w.soundList != nil {
+		w.pool.soundByAbility[w.soundAbility]--
+	}
+	if list != nil {
+		w.soundAbility = w.ability
+		w.pool.soundByAbility[w.ability]++
+	}
 	if list == w.soundList {
 		return
 	}
