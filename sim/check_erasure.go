@@ -96,7 +96,7 @@ func (r *retentionWatch) finished(v machine.View) (all []finishedRecords) {
 func (r *retentionWatch) oldTo(l *copiedLog) op.Sequence {
 	wall := r.w.leader.clock.Read().Wall
 	seq := op.Sequence(1)
-	for end := r.firstAhead(l, wall); seq < end && (l.isGone(seq) || r.isOld(l, seq, wall, 0)); {
+	for int(seq) <= len(l.records) && (l.isGone(seq) || r.isOld(l, seq, wall, 0)) {
 		seq++
 	}
 	return seq - 1

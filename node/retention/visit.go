@@ -35,7 +35,8 @@ type topic struct {
 
 type partition struct {
 	old      op.Sequence   // up to here the records are too old, or beyond the size
-	keptTime uint64        // no later one is older; Unix ms
+	kept     op.Sequence   // the first record that a search has found too young
+	keptTime uint64        // its time; Unix ms
 	searchAt clock.Instant // no search for age before
 	appended uint64        // bytes, at the last search for size
 
@@ -160,6 +161,11 @@ func (p *Planner) beginVisit(t *topic) {
 		v.seen, v.seenAt = log.LastSeq, p.now
 		v.seenAt.Wall = max(p.now.Wall, clock.WallMillis(log.LastTimestamp))
 	}
+	// The times of messages never fall, but those of dead letters do if the
+	// clock is set back. So a removed letter says nothing about the later ones.
+	if r.topic.IsTwin() && p.view.NextKept(r.topic, part, v.kept) != v.kept {
+		v.keptTime = 0
+	}
 	if t.millis > 0 && p.now.Mono >= v.searchAt && v.keptTime+t.millis <= uint64(p.now.Wall) {
 		v.high, v.searchAt = log.LastSeq, p.now.Mono.Add(min(clock.Duration(t.millis/slackShare)*clock.Millisecond, slackMax))
 	}
@@ -216,7 +222,7 @@ func (p *Planner) search(t *topic) {
 		t.bytes > 0 && uint64(after) >= t.bytes:
 		v.old = middle
 	default:
-		v.high, v.keptTime = middle-1, timeOf(&rec)
+		v.high, v.kept, v.keptTime = middle-1, middle, timeOf(&rec)
 	}
 }
 
