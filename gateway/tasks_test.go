@@ -111,6 +111,43 @@ func TestExpires(t *testing.T) {
 	c.job(late).has("state", "cancelled", "reason", "too_late")
 }
 
+// Goal: a publish ends an expired job of its name, with its hook, and stores
+// its own job. It joins one that has not expired. Format 10 joins both.
+func TestPublishMeetsExpiredJob(t *testing.T) {
+	for _, version := range []string{"10", "11"} {
+		t.Run(version, func(t *testing.T) {
+			c := start(t, "format_version="+version)
+			c.makeQueue("hooks")
+			for queue, option := range map[string]string{"plain": "", "joined": "&if_running=join"} {
+				c.makeQueue(queue)
+				path := queue + "/messages?name=n&on_cancel=undo%3Fqueue=hooks" + option
+				old := c.post(path+"&expires=1ms", "old").get("job")
+				time.Sleep(5 * time.Millisecond)
+				fresh := c.post(path+"&expires=1h", "new").get("job")
+				if version == "10" {
+					c.post(path, "newer").has("job", old)
+					continue
+				}
+				c.post(path, "newer").has("job", fresh)
+				c.do("GET", "/v1/topics/"+queue+"/jobs/"+old, "").has("state", "cancelled", "reason", "too_late")
+				c.next(queue).has("items.0.value", "new") // it does not wait for the hook
+				c.next("hooks").has("items.0.task", "undo", "items.0.value", "old")
+			}
+		})
+	}
+}
+
+// Goal: an expired job does not make its schedule skip the next run.
+func TestScheduleMeetsExpiredJob(t *testing.T) {
+	c := start(t)
+	c.makeQueue("q")
+	c.do("PUT", "/v1/topics/q/schedules/s", `{"cron": "0 0 29 2 *", "expires": "1ms"}`).ok()
+	old := c.post("q/schedules/s/run", "").get("job")
+	time.Sleep(5 * time.Millisecond)
+	c.post("q/schedules/s/run", "").ok()
+	c.job(old).has("state", "cancelled", "reason", "too_late")
+}
+
 // Goal: a declined job has not started, and says why it waits. A pinned broker
 // takes a decline too.
 func TestDecline(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -108,6 +109,67 @@ func TestQuestion(t *testing.T) {
 	f.about("GET", "/steps").has("signals", "")
 	f.ask("ok", `"timeout": "0s"`).has("step.state", "timed_out")
 	f.signal("ok", "true").has("reason", "question_closed")
+}
+
+const escalation = `"kind": "first", "signals": ["ok", "reject"]`
+
+// Goal: a race after a question's timeout gets the question's signal, but no
+// answer by id. Format 10 keeps its rule.
+func TestEscalation(t *testing.T) {
+	for _, version := range []string{"10", "11"} {
+		t.Run(version, func(t *testing.T) {
+			f := startChecked(t, "", "format_version="+version)
+			f.honoursFacts = true
+			f.ask("ok", `"timeout": "0s"`).has("step.state", "timed_out")
+			question := f.about("GET", "/steps").get("items.0.question_id")
+			f.signal("ok", "1").has("reason", "question_closed") // no wait is open
+			f.step("wait", "late", escalation).has("suspended", "true")
+			f.answerQuestion(question, "2", "").has("reason", "question_closed")
+			if version == "10" {
+				f.signal("ok", "3").has("reason", "question_closed")
+				return
+			}
+			f.signal("ok", "3").has("deduplicated", "false")
+			f.run()
+			f.step("wait", "late", escalation).has("step.winner.name", "ok", "step.value", "3")
+			f.signal("ok", "4").has("reason", "question_closed")
+		})
+	}
+}
+
+// Goal: a signal that arrives between a question's timeout and the next run is
+// left for a later wait, but not for a later question.
+func TestSignalAfterTimeout(t *testing.T) {
+	signalLate := func(t *testing.T, version string) *flow {
+		f := startChecked(t, "", "format_version="+version)
+		f.honoursFacts = true
+		f.ask("ok", `"timeout": "1ms"`)
+		f.run()
+		time.Sleep(2 * time.Millisecond) // a signal in the deadline's own millisecond is in time
+		f.signal("ok", "1").has("deduplicated", "false")
+		f.ask("ok").has("step.state", "timed_out")
+		return f
+	}
+	t.Run("race", func(t *testing.T) { signalLate(t, "11").step("wait", "late", escalation).has("step.value", "1") })
+	t.Run("pinned", func(t *testing.T) { signalLate(t, "10").step("wait", "late", escalation).has("suspended", "true") })
+	t.Run("question", func(t *testing.T) {
+		f := signalLate(t, "11")
+		f.post("q/restart", f.body(`"value": "x"`))
+		f.run()
+		f.ask("ok").has("suspended", "true")
+	})
+}
+
+// Goal: facts in a set that an older worker has opened keep the job from that
+// worker.
+func TestFactsInOlderSet(t *testing.T) {
+	f := startChecked(t, "attempts=9&backoff=1ms")
+	f.post("q/spawn", f.body(`"name": "s", "queue": "parts", "mark": "m"`)).ok()
+	f.post("q/spawn", f.body(`"name": "s", "queue": "parts", "mark": "n", "facts": {"n": 1}`)).ok()
+	f.nack(false)
+	f.receive("50ms").has("items.#", "0")
+	f.honoursFacts = true
+	f.run()
 }
 
 // Goal: a broker that is pinned to format 8 stores none of this, and says why.

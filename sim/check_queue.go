@@ -49,6 +49,7 @@ type queueMessage struct {
 
 	options     stage.JobOptions
 	latestStart uint64 // Unix ms; 0 unless it expires
+	storedIn    uint8  // the format version
 
 	source          *queueTopic // of a dead letter, or nil
 	sourcePartition op.PartitionID
@@ -390,6 +391,7 @@ func (q *queueWatch) addRecord(v machine.View, o *op.Op, res *machine.Result) {
 	if o.Priority != message.priority {
 		q.w.Note(PropertyPriority, "the op %v stores a job in %s with the priority %v, and its producer gave it %v", o.Kind, t.Name, o.Priority, message.priority)
 	}
+	message.storedIn = v.Settings().Version
 	q.noteOptions(&message, record.Payload, o, &res.Append)
 	if res.Due != 0 {
 		message.due = res.Due + v.Downtime()

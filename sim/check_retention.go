@@ -108,9 +108,10 @@ func (r *retentionWatch) onApplied(v machine.View, o *op.Op, res *machine.Result
 	}
 	// Such a publish may cancel a whole tree, in any queue and partition.
 	hasIfRunning := o.Kind == op.KindPublish && joboption.IfRunning.In(o.Headers) != nil
+	endsNamedJob := o.Replace || o.Kind == op.KindPublish && len(o.Name) > 0 && len(v.Affected()) > 0
 	switch {
 	case res.Code != wire.CodeOK:
-	case o.Kind == op.KindCancel || o.Replace || hasIfRunning:
+	case o.Kind == op.KindCancel || endsNamedJob || hasIfRunning:
 		r.freeDelays(v, o.Topic)
 	case o.Kind == op.KindRetry && o.OnlyState() == wire.JobDelayed:
 		_, _, now := v.Applied()
@@ -141,7 +142,7 @@ func (r *retentionWatch) onApplied(v machine.View, o *op.Op, res *machine.Result
 		for p := range op.PartitionID(g.Partitions) {
 			r.noteSettled(v, g.Topic, p)
 		}
-	} else if t, _ := v.Topic(o.Topic); o.Replace { // it may cancel a job of any partition
+	} else if t, _ := v.Topic(o.Topic); endsNamedJob { // it may cancel a job of any partition
 		for p := range op.PartitionID(t.Partitions) {
 			r.noteSettled(v, t.ID, p)
 		}
@@ -228,40 +229,23 @@ func (r *retentionWatch) noteSettled(v machine.View, t op.TopicID, p op.Partitio
 	r.noteSettledAlone(v, t, p)
 }
 
-// timeOf returns when the age of a record begins.
-func (l *copiedLog) timeOf(seq op.Sequence) uint64 {
-	rec := &l.records[seq-1]
-	if e, err := format.DecodeEnvelope(rec.Envelope); err == nil {
-		return max(rec.Timestamp, e.Time)
-	}
-	return rec.Timestamp
-}
-
 // isOld reports whether a record is too old at the time wall, or is beyond the
 // size limit when later records count with the given percentage of their size.
 func (r *retentionWatch) isOld(l *copiedLog, seq op.Sequence, wall clock.WallMillis, percent int64) bool {
 	if int(seq) > len(l.records) {
 		return false
 	}
+	rec := &l.records[seq-1]
+	since := rec.Timestamp
+	if e, err := format.DecodeEnvelope(rec.Envelope); err == nil {
+		since = max(since, e.Time)
+	}
 	age, limit := r.rules.limits(l.topic)
 	after := l.ends[len(l.ends)-1] - l.ends[seq-1]
 	if percent < 100 && limit > 0 { // a gap may have come after the leader has looked
 		after -= l.bytesInGaps(seq)
 	}
-	return age > 0 && l.timeOf(seq)+age <= uint64(wall) || limit > 0 && after*percent/100 >= limit
-}
-
-// firstAhead returns the first dead letter whose time is in the future, because
-// the clock was set back, or else the next sequence. Even after its removal it
-// may delay the later ones (docs/design/storage.md).
-func (r *retentionWatch) firstAhead(l *copiedLog, wall clock.WallMillis) op.Sequence {
-	for seq := op.Sequence(1); l.topic%2 == 0 && int(seq) <= len(l.records); seq++ {
-		if l.timeOf(seq) > uint64(wall) {
-			r.w.Coverage.Reach("sim.letter_ahead_of_clock")
-			return seq
-		}
-	}
-	return op.Sequence(len(l.records) + 1)
+	return age > 0 && since+age <= uint64(wall) || limit > 0 && after*percent/100 >= limit
 }
 
 // mayTake reports whether age or size allow a record to be removed. Segment
@@ -483,7 +467,7 @@ func (r *retentionWatch) kept(wall clock.WallMillis, logTime op.LogMillis) strin
 		settled := r.rules.takesSettled(t.ID) && len(v.Readers(t.ID)) > 0
 		for p := range op.PartitionID(t.Partitions) {
 			first, at := v.FirstSeq(t.ID, p), wall
-			if r.isYoungByDelay(r.log(t.ID, p), first, logTime) || first > r.firstAhead(r.log(t.ID, p), wall) {
+			if r.isYoungByDelay(r.log(t.ID, p), first, logTime) {
 				at = 0 // size alone takes it
 			}
 			if first <= min(lowestFloor(v, t.ID, p), v.DueTo(t.ID, p)) && (settled || r.isOld(r.log(t.ID, p), first, at, 80)) {

@@ -6,6 +6,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -89,11 +90,16 @@ func (q *queueWatch) publishNamed(v machine.View, o *op.Op, res *machine.Result)
 		m.looksUp = true
 	}
 	old, met := g.unstarted(string(o.Name))
+	isOverdue := met && old.model.isOverdue(old.i, o.Timestamp)
 	switch isOld := met && old.model.partition == res.Partition && op.Sequence(old.i+1) == res.Sequence; {
 	case !res.Append.Present && isOld && !o.Replace:
 		q.w.Coverage.Reach("sim.named_job_kept")
 		if res.Partition != o.Partition {
 			q.w.Coverage.Reach("sim.named_job_kept_elsewhere")
+		}
+		ifOlder := waiver.When(isOverdue && old.model.message(old.i).storedIn < feature.NameExpiry, "the job was stored below format 11")
+		if q.isFirstPublish(o) && !q.w.Waived(PropertyExpiry, "a publish joins no expired job", ifOlder) && isOverdue {
+			old.model.fail(PropertyExpiry, old.i, "it has expired, and a publish with the name %q joins it", o.Name)
 		}
 	case !res.Append.Present:
 		// Package checker compares the answers to repeats.
@@ -109,6 +115,10 @@ func (q *queueWatch) publishNamed(v machine.View, o *op.Op, res *machine.Result)
 		j.reason, j.replacedBy = wire.JobReasonReplaced, machine.JobPlace{Partition: res.Partition, Sequence: res.Sequence}
 		q.freeDelay(v, old.model.group, old.model.partition, old.i)
 		g.choices.forgetIdleKeys(g) // its key may have no job until the new one is added
+	case isOverdue && v.Settled(g.id, old.model.partition, op.Sequence(old.i+1)):
+		q.w.Coverage.Reach("sim.overdue_job_gave_way")
+		q.endTooLate(v, old.model, op.Sequence(old.i+1))
+		q.freeDelay(v, g, old.model.partition, old.i)
 	case met:
 		old.model.fail(PropertyNames, old.i, "it has not started, and a second job gets its name %q", o.Name)
 	}

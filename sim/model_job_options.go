@@ -62,6 +62,13 @@ func (m *jobModel) checkOwnAttempts(i int, died, mustDie bool) {
 	}
 }
 
+// isOverdue reports whether a job has missed its first start at a time of the
+// leader's wall clock.
+func (m *jobModel) isOverdue(i int, wall uint64) bool {
+	latest := m.message(i).latestStart
+	return latest != 0 && wall > latest && m.jobs[i].attempts == 0
+}
+
 // checkExpiry checks a batch that the leader proposes: it ends the expired jobs
 // that it comes to, and no others. The leader's wall clock decides.
 func (g *queueGroup) checkExpiry(o *op.Op) {
@@ -72,7 +79,7 @@ func (g *queueGroup) checkExpiry(o *op.Op) {
 		}
 		m, i := g.models[s.Partition], int(s.Sequence)-1
 		latest, starts := m.message(i).latestStart, m.jobs[i].attempts
-		expired := latest != 0 && o.Timestamp > latest && starts == 0
+		expired := m.isOverdue(i, o.Timestamp)
 		if expired && s.Action == op.ActionLease {
 			m.fail(PropertyExpiry, i, "it starts %d ms after it has expired", o.Timestamp-latest)
 		} else if !expired && s.Action == op.ActionTooLate {
@@ -81,7 +88,7 @@ func (g *queueGroup) checkExpiry(o *op.Op) {
 	}
 }
 
-// endTooLate follows a step that cancels an expired job. It has no effect if
+// endTooLate follows an op that cancels an expired job. It has no effect if
 // another op came first.
 func (q *queueWatch) endTooLate(v machine.View, m *jobModel, seq op.Sequence) {
 	i := int(seq) - 1

@@ -95,4 +95,8 @@ const (
 	DroppedResults    uint8 = 10 // a group remembers that a full disk has cost a job its result
 
 	MaxStarted uint8 = 11 // the setting max_started limits the jobs of a queue that have started and are not settled
+
+	LateSignals uint8 = 11 // a closed question keeps no signal from other waits
+	MarkedFacts uint8 = 11 // facts in the mark of an open set keep its job from older workers
+	NameExpiry  uint8 = 11 // a publish ends an expired job of its name instead of joining it
 )

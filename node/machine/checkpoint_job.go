@@ -383,11 +383,14 @@ func (m *Machine) checkNames() error {
 func (m *Machine) checkNamesOf(g *group, p op.PartitionID, n *names) string {
 	var buf nameBuffer
 	var found NameCounts
-	onHold := 0
+	onHold, expiring := 0, 0
 	for seq := n.next(1); seq != 0; seq = n.next(seq + 1) {
 		name, job := n.nameOf(seq, &buf), JobPlace{p, seq}
 		found.Jobs++
 		found.Bytes += len(name)
+		if n.valueOf(setExpiries, seq) != 0 {
+			expiring++
+		}
 		if j, exists := m.View().Job(g.id, p, seq, m.logTime); !exists || j.State.Ended() {
 			return fmt.Sprintf("job %d has a name, and has ended or does not exist", seq)
 		}
@@ -414,6 +417,9 @@ func (m *Machine) checkNamesOf(g *group, p op.PartitionID, n *names) string {
 	}
 	if found != (NameCounts{n.jobs(), n.bytes}) || n.sets[setTickets].Len() != n.sets[setLines].Len() || onHold != n.sets[setOnHold].Len() {
 		return "the sets of names do not fit together"
+	}
+	if expiring != n.sets[setExpiries].Len() {
+		return "a job without a name has a latest start"
 	}
 	return ""
 }

@@ -37,12 +37,18 @@ func (m *Machine) jobsOfName(g *group, name []byte) []JobPlace {
 // group that exists. One that is cancelled and still runs does not count: it
 // would take no signal.
 func (v View) LivingJob(id op.GroupID, name []byte) (op.Origin, bool) {
-	for _, job := range v.m.jobsOfName(v.m.groups.find(id), name) {
-		if d, _ := v.Delivery(id, job.Partition, job.Sequence); !v.IsCancelled(id, d.Delivery) {
-			return op.Origin{Group: id, Partition: job.Partition, Sequence: job.Sequence}, true
+	return v.m.livingJob(v.m.groups.find(id), name, 0)
+}
+
+// livingJob is LivingJob without the jobs that are overdue at the time wall.
+func (m *Machine) livingJob(g *group, name []byte, wall uint64) (op.Origin, bool) {
+	v := m.View()
+	for _, job := range m.jobsOfName(g, name) {
+		if d, _ := v.Delivery(g.id, job.Partition, job.Sequence); !v.IsCancelled(g.id, d.Delivery) && !m.isOverdue(g, job, wall) {
+			return g.job(job.Partition, job.Sequence), true
 		}
 	}
-	return op.Origin{Group: id}, false
+	return op.Origin{Group: g.id}, false
 }
 
 // NameIsTaken reports whether a living job has the name of a dead one.
@@ -55,7 +61,7 @@ func (v View) NameIsTaken(dead op.Origin) bool {
 // claimIfRunning is claimName for a Publish with if_running.
 func (m *Machine) claimIfRunning(t *topic, o *op.Op, w uint32, res *Result) bool {
 	g, joins := m.defaultGroup(t), string(joboption.IfRunning.In(o.Headers)) == joboption.Join
-	if job, lives := m.View().LivingJob(g.id, o.Name); lives && joins {
+	if job, lives := m.livingJob(g, o.Name, o.Timestamp); lives && joins {
 		if m.signalPublished(o, job, res) {
 			m.keepJob(t, o, w, JobPlace{job.Partition, job.Sequence}, res)
 		}
@@ -66,14 +72,20 @@ func (m *Machine) claimIfRunning(t *topic, o *op.Op, w uint32, res *Result) bool
 		return false
 	}
 	m.work.Visit(jobVisits * len(jobs))
+	waits := !joins
 	for _, job := range slices.Backward(jobs) {
+		if joins && m.isOverdue(g, job, o.Timestamp) {
+			m.endOverdue(g, job) // it has never run, so the new job need not wait for its hook
+			continue
+		}
 		m.cancelAffected(g, job.Partition, job.Sequence, wire.JobReasonCancelled)
+		waits = true
 	}
 
 	seq := m.topics.lastSeq(o.Topic, o.Partition) + 1
 	m.changeNames(g, o.Partition, func(n *names) {
 		n.index(seq, o.Name, 0, (*pairSet).Add, 1)
-		if !joins || len(jobs) > 0 {
+		if waits {
 			g.holds(o.Partition).add(holdForName, seq, behindCancel)
 		}
 	})

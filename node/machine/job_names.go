@@ -26,6 +26,7 @@ import (
 //     setOnHold.
 //  3. At most one job of a name has an entry in the ledger. Then all others
 //     are in setOnHold. So are all of its line but the first.
+//  4. A job in setExpiries has a name.
 type names struct {
 	sets  [nameSets]pairSet
 	bytes int // of all names
@@ -42,6 +43,8 @@ const (
 	// These are of version 6, and have the retried jobs.
 	setLines   // hashName; sequence
 	setTickets // sequence; its place in the line of its name
+
+	setExpiries // sequence; its latest start in Unix ms; since version 11
 
 	nameSets
 )
@@ -113,8 +116,11 @@ func (n *names) index(seq op.Sequence, name []byte, ticket uint64, change func(*
 }
 
 // ticket returns the place of a retried job in its line, or 0.
-func (n *names) ticket(seq op.Sequence) uint64 {
-	if x, ok := n.sets[setTickets].Ceiling(keyValue{Key: uint64(seq)}); ok && x.Key == uint64(seq) {
+func (n *names) ticket(seq op.Sequence) uint64 { return n.valueOf(setTickets, seq) }
+
+// valueOf returns what a set whose keys are sequences has for a job, or 0.
+func (n *names) valueOf(set nameSet, seq op.Sequence) uint64 {
+	if x, ok := n.sets[set].Ceiling(keyValue{Key: uint64(seq)}); ok && x.Key == uint64(seq) {
 		return x.Value
 	}
 	return 0
@@ -220,6 +226,7 @@ func (m *Machine) freeNames(g *group, p op.PartitionID, first, last op.Sequence)
 		name := n.nameOf(seq, &buf)
 		m.changeNames(g, p, func(n *names) {
 			n.index(seq, name, n.ticket(seq), (*pairSet).Remove, -1)
+			n.sets[setExpiries].Remove(keyValue{uint64(seq), n.valueOf(setExpiries, seq)})
 			g.holds(p).remove(holdForName, seq)
 		})
 		m.takeTurns(g, name)
@@ -319,12 +326,16 @@ func (m *Machine) claimName(t *topic, o *op.Op, w uint32, res *Result) bool {
 			res.refuse(wire.CodeQuotaExceeded, textNamesMax)
 			return false
 		}
-	case !o.Replace:
+	case !o.Replace && !m.isOverdue(g, old, o.Timestamp):
 		m.keepJob(t, o, w, old, res)
 		return false
 	case m.ends.ahead >= AheadMax && old.Sequence > g.cursor(old.Partition).next:
 		res.refuse(wire.CodeQuotaExceeded, textAheadMax)
 		return false
+	case !o.Replace:
+		m.work.Visit(jobVisits)
+		m.endOverdue(g, old)
+		jobs = m.jobsNamed(g, o.Name)
 	default:
 		m.work.Visit(jobVisits)
 		cause := causeReplaced(old.Sequence, JobPlace{o.Partition, seq})

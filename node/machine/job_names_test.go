@@ -8,6 +8,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -452,5 +453,25 @@ func TestReplacedJobsShareARun(t *testing.T) {
 	last, _ := q.v.Job(q.group, 0, 10, q.h.LogTime)
 	if runs, _ := q.v.Ends(); runs != 2 || fifth.ReplacedBy != (JobPlace{0, 6}) || last.Reason != wire.JobReasonRetention {
 		t.Errorf("%d runs, %+v, %+v", runs, fifth, last)
+	}
+}
+
+// Goal: a publish ends a job of its name only from the millisecond after its
+// latest start, and never one that has started.
+func TestPublishEndsOnlyOverdueJob(t *testing.T) {
+	q := newNamedQueueOf(t, false, op.VersionEleventh)
+	join := func(wall uint64) Result {
+		o := namedOp("n", 0)
+		o.Timestamp = wall
+		o.Headers = wire.AppendHeader(nil, string(rune(joboption.Expires.Tag)), "100")
+		o.Headers = wire.AppendHeader(o.Headers, string(rune(joboption.IfRunning.Tag)), joboption.Join)
+		return q.must(o)
+	}
+	if first, inTime, late := join(1000), join(1100), join(1101); first.Sequence != 1 || inTime.Sequence != 1 || late.Sequence != 2 {
+		t.Fatalf("the publishes get the jobs %d, %d and %d", first.Sequence, inTime.Sequence, late.Sequence)
+	}
+	q.deal(op.Step{Sequence: 2, Receive: 1, LeaseMillis: wire.MaxLeaseMillis})
+	if res := join(5000); res.Sequence != 2 {
+		t.Fatalf("a publish gets job %d instead of the one that runs", res.Sequence)
 	}
 }

@@ -128,9 +128,8 @@ func (q queue) step(s *op.Step, id op.DeliveryID) bool {
 // endTooLate cancels a job that has expired, unless it has started or ended.
 func (q queue) endTooLate(seq op.Sequence) bool {
 	unstarted := seq == q.c.next || q.c.deferred.has(seq)
-	if n := q.m.ledger.find(q.c, seq); n != 0 { // it may have been given back unseen
-		e := q.m.ledger.At(n)
-		unstarted = e.state == DeliveryWaiting && e.attempts == 0
+	if n := q.m.ledger.find(q.c, seq); n != 0 {
+		unstarted = q.m.ledger.At(n).isGivenBackUnseen()
 	}
 	if !unstarted {
 		return false

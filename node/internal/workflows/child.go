@@ -255,6 +255,9 @@ func (x *workflowOp) mark() {
 		x.addStep(StepSpawning)
 	} else if len(x.Value) > 0 && !seals {
 		set.markRecord = x.t.appendValue(x.w.id.lane, x.Timestamp, x.Value)
+		if x.hasRule(feature.MarkedFacts) {
+			x.t.put(&x.w) // an older worker may have opened the set, and must not get this record
+		}
 	}
 	x.t.sets.Set(x.ref().key(), set)
 	if seals {

@@ -6,6 +6,7 @@ package workflows
 import (
 	"slices"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/workflow/action"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
@@ -91,23 +92,34 @@ func (x *workflowOp) repeatsAnswer() bool {
 // question, any answer that is waiting then was not given to it while it was
 // open, or has lost to an earlier one. Such a signal stays for operators to
 // see, but must never approve anything.
+//
+// The exception is a signal that arrived after the question's timeout, but
+// before its job woke. It stays available to a later wait. A later question
+// cannot take it, because that question marks it when it opens.
 func (x *workflowOp) markUnasked() {
 	if !x.step.has(stepQuestion) {
 		return
 	}
+	keepsLate := x.step.state == StepTimedOut && x.hasRule(feature.LateSignals)
 	for _, s := range x.t.stepsWhere(&x.w, func(s step) bool { return s.isUntakenSignal() && !s.has(stepUnasked) && s.name == x.step.awaitedName() }) {
+		if keepsLate && s.at > x.step.at {
+			continue
+		}
 		s.marks |= stepUnasked
 		x.t.putStep(&x.w, s.index, s.step)
 	}
 }
 
 // isQuestionClosed reports whether the newest wait for a signal is a question
-// that has ended.
+// that has ended, and no open wait may want the signal.
 func (x *workflowOp) isQuestionClosed(signal uint64) (isClosed bool) {
 	if !x.w.replay.has(replayHasFacts) || x.t.isRestarting(&x.w) {
 		return false
 	}
 	for _, s := range x.t.stepsOf(&x.w) {
+		if s.mayWant(signal) && x.hasRule(feature.LateSignals) {
+			return false
+		}
 		if s.kind == StepWait && s.isNamed() && s.awaitedName() == signal {
 			isClosed = s.has(stepQuestion) && s.state >= StepDone
 		}

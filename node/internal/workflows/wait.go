@@ -97,6 +97,16 @@ func (s *step) takes(signal *step) bool {
 	return s.kind == StepWait && s.state < StepDone && !s.has(stepChooses) && signal.isAvailableSignal() && s.awaitedName() == signal.name
 }
 
+// mayWant reports whether s is an open wait that a signal of this name may end.
+// A StepFirst knows its rivals only by nameBit, so it may also say that of
+// another name.
+func (s *step) mayWant(signal uint64) bool {
+	if s.state != StepWaiting {
+		return false
+	}
+	return s.kind == StepWait && s.awaitedName() == signal || s.kind == StepFirst && s.mayHaveRival(signal)
+}
+
 func (x *workflowOp) take(waitAt uint16, wait *step, signalAt uint16, signal *step) {
 	assert(signal.isUntakenSignal(), "M33.10")
 	wait.setWinner(signalAt)
@@ -111,7 +121,8 @@ type rivals struct {
 }
 
 // nameBit stands for a name in the row of a StepFirst, which has no room for a
-// list. Another name with that bit only wakes the job in vain.
+// list. A signal of another name with that bit wakes the job in vain, and is
+// accepted even if it answers a closed question.
 func nameBit(name uint64) uint64 { return 1 << (name % 64) }
 
 // findRivals reads the rivals of a StepFirst from the op. It refuses if one of

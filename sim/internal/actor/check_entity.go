@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/internal/joboption"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
@@ -54,6 +55,9 @@ type entityJob struct {
 
 	steps    int    // after the last op that it has lived through
 	attempts uint16 // likewise
+
+	latestStart uint64 // Unix ms; 0 unless it expires
+	storedIn    uint8  // the format version
 }
 
 func newEntityWatch(w *Actors) entityWatch {
@@ -74,6 +78,18 @@ func (j *entityJob) String() string {
 }
 
 func (j *entityJob) lives() bool { return j.end == wire.JobAny }
+
+// noteExpiry follows the op that has stored the job's current record.
+func (j *entityJob) noteExpiry(v machine.View, o *op.Op, res *machine.Result) {
+	j.latestStart, _ = joboption.LatestStart(o.Headers, res.Append.Timestamp)
+	j.storedIn, j.attempts = v.Settings().Version, 0
+}
+
+// isOverdue reports whether the job has missed its first start when o is
+// proposed.
+func (j *entityJob) isOverdue(o *op.Op) bool {
+	return j.latestStart != 0 && o.Timestamp > j.latestStart && j.attempts == 0
+}
 
 // above returns the nearest ancestor that matches, or nil.
 func (j *entityJob) above(matches func(*entityJob) bool) *entityJob {
@@ -101,7 +117,7 @@ func (w *Actors) FollowEntities(v machine.View, o *op.Op, res *machine.Result, l
 	c := o.WorkflowChange()
 	if o.Kind == op.KindPublish && res.Append.Present && string(joboption.IfRunning.In(o.Headers)) == joboption.Join {
 		for _, j := range m.open {
-			m.require(j.name != string(o.Name) || !j.canBeJoined, PropertyOneLiving, "a publish joins the living job", j)
+			m.require(j.name != string(o.Name) || !j.canBeJoined || j.isOverdue(o), PropertyOneLiving, "a publish joins the living job", j)
 		}
 	}
 	m.follow(v, o, &c, res)
@@ -121,6 +137,7 @@ func (m *entityWatch) follow(v machine.View, o *op.Op, c *op.WorkflowChange, res
 	case o.Kind == op.KindRedrive && res.Append.Present && m.jobs[o.Origin] != nil:
 		j := m.jobs[o.Origin]
 		j.at.Sequence, j.end, j.wasRetried = res.Sequence, wire.JobAny, true
+		j.noteExpiry(v, o, res)
 		m.jobs[j.at] = j
 	case o.Kind == op.KindDrop && o.Cause == op.CauseSelected:
 		for e := range m.owed { // order-free: each on its own
@@ -153,6 +170,7 @@ func (m *entityWatch) followPublish(v machine.View, at op.Origin, queue string, 
 			m.checkHook(j, jobEnd{c.Job, wire.JobState(c.Index)})
 			m.checkHookJob(v, j, o)
 		}
+		j.noteExpiry(v, o, res)
 		m.jobs[at] = j
 		m.open = append(m.open, j)
 	}
@@ -161,6 +179,10 @@ func (m *entityWatch) followPublish(v machine.View, at op.Origin, queue string, 
 		j, mayJoin := m.jobs[at], string(joboption.IfRunning.In(o.Headers)) == joboption.Join
 		goesOn := j != nil && j.name == string(o.Name) && j.lives() && !j.isCancelling
 		m.require(res.Append.Present || mayJoin && goesOn, PropertyOneLiving, "a publish makes a job, or joins one of its name that goes on", j)
+		if goesOn && !res.Append.Present {
+			ifOlder := waiver.When(j.isOverdue(o) && j.storedIn < feature.NameExpiry, "the job was stored below format 11")
+			m.require(!j.isOverdue(o), PropertyOneLiving, "a publish joins no expired job", j, ifOlder)
+		}
 	}
 	if j := m.jobs[at]; c.Action == op.WorkflowSignal && res.StepRecord.Present {
 		m.require(!m.signalled[string(c.Value)] && j.lives(), PropertySignalKept, "a signal is stored once, in a living job", j)

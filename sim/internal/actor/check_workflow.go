@@ -413,7 +413,7 @@ func (m *workflowWatch) followStep(v machine.View, j *workflowJob, s *workflowSt
 		}
 	}
 	if s == nil {
-		s = m.addStep(j, c, res)
+		s = m.addStep(v, j, c, res)
 	}
 
 	switch c.Action {
@@ -446,7 +446,7 @@ func (m *workflowWatch) followStep(v machine.View, j *workflowJob, s *workflowSt
 			m.wait(j, s, c, res)
 		}
 		if s.isFinal() && !wasFinal {
-			m.markUnasked(j, s)
+			m.markUnasked(v, j, s)
 		}
 	}
 }
@@ -470,7 +470,7 @@ func (s *workflowStep) mark(c *op.WorkflowChange, res *machine.Result) {
 	}
 }
 
-func (m *workflowWatch) addStep(j *workflowJob, c *op.WorkflowChange, res *machine.Result) *workflowStep {
+func (m *workflowWatch) addStep(v machine.View, j *workflowJob, c *op.WorkflowChange, res *machine.Result) *workflowStep {
 	s := &workflowStep{name: string(c.Name), kind: stepKinds[c.Action], state: api.StepWaiting, deadline: noDeadline, index: res.Workflow.Step}
 	s.facts, s.isQuestion, s.opening = string(c.Facts), c.Question, res.StepRecord.Sequence
 	j.steps = append(j.steps, s)
@@ -484,7 +484,7 @@ func (m *workflowWatch) addStep(j *workflowJob, c *op.WorkflowChange, res *machi
 	s.chooses = s.kind == machine.StepFirst || c.Flags&op.WorkflowCheck != 0 || c.Question
 	if s.kind == machine.StepWait {
 		s.signals = []string{string(c.Signal)}
-		m.markUnasked(j, s)
+		m.markUnasked(v, j, s)
 		m.takeSignal(j, s)
 	}
 	return s

@@ -9,6 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/feature"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -109,14 +110,14 @@ func (m *workflowWatch) followPlace(v machine.View, j *workflowJob, before stepP
 	if c.Checked && place != nil && !isChecked && !res.Cancelled {
 		m.fail(PropertyPlaceKept, j, "the checked op %v does not mark it", c.Action)
 	}
-	if len(c.Facts) == 0 || !res.StepRecord.Present || res.Cancelled || v.Replays().HasFacts(j.at) {
+	if len(c.Facts) == 0 || !res.StepRecord.Present || res.Cancelled {
 		return
 	}
-	if c.Action == op.WorkflowMark && place == nil { // see docs/design/workflows.md
-		m.w.Coverage.Reach("sim.facts_in_older_set")
-		return
+	isOldMark := c.Action == op.WorkflowMark && place == nil && v.Settings().Version < feature.MarkedFacts
+	ifOldMark := waiver.When(isOldMark, "below format 11, the mark of an open set does not restrict its job")
+	if !m.w.Waived(PropertyPlaceKept, "facts keep a job from older workers", ifOldMark) && !v.Replays().HasFacts(j.at) {
+		m.fail(PropertyPlaceKept, j, "the op %v stores facts, and a worker that ignores them may get the job", c.Action)
 	}
-	m.fail(PropertyPlaceKept, j, "the op %v stores facts, and a worker that ignores them may get the job", c.Action)
 }
 
 // orderChange returns the call that has changed a step, and orders it if it has

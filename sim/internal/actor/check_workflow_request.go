@@ -150,7 +150,8 @@ func (m *workflowWatch) checkRefusal(v machine.View, j *workflowJob, c *op.Workf
 	case c.Action == op.WorkflowSignal && c.Question:
 		isWrong = res.Code != wire.CodeQuotaExceeded && m.openQuestion(j, c) != nil && (c.Job == j.first || c.Job == j.at)
 	case c.Action == op.WorkflowSignal:
-		isWrong = res.Code != wire.CodeQuotaExceeded && !j.hasClosedQuestion(c.Name) && !j.repeatsUnasked(c) && j.canGoOn() && (c.Job == j.first || c.Job == j.at)
+		isClosed := j.hasClosedQuestion(c.Name) && !j.wantsName(v, c.Name)
+		isWrong = res.Code != wire.CodeQuotaExceeded && !isClosed && !j.repeatsUnasked(c) && j.canGoOn() && (c.Job == j.first || c.Job == j.at)
 	case c.Action == op.WorkflowSpawn: // the child's queue may refuse it
 	case res.Workflow.Refusal == machine.WorkflowLacksRoom: // a replay needs none
 		isWrong = c.Flags&op.WorkflowNoRoom == 0 || s != nil && !s.hasFailed() && s.state != api.StepBegun && c.Action != op.WorkflowStatus

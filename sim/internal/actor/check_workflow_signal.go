@@ -4,6 +4,7 @@ package actor
 
 import (
 	"cmp"
+	"crypto/sha256"
 	"slices"
 	"strings"
 
@@ -77,7 +78,7 @@ func (m *workflowWatch) signal(v machine.View, j *workflowJob, c *op.WorkflowCha
 	if !j.canGoOn() {
 		m.fail(PropertySignalOnce, j, "it is %v, and accepts a signal", j.end)
 	}
-	if j.hasClosedQuestion(c.Name) {
+	if j.hasClosedQuestion(c.Name) && !j.mayWant(v, c.Name) {
 		m.fail(PropertySignalOnce, j, "it accepts an answer to the closed question %s", c.Name)
 	}
 	m.addSignal(v, j, c, res, nil)
@@ -135,9 +136,14 @@ func (s *workflowStep) wants(signal *workflowSignal) bool {
 }
 
 // markUnasked follows the start and the end of a wait.
-func (m *workflowWatch) markUnasked(j *workflowJob, s *workflowStep) {
+func (m *workflowWatch) markUnasked(v machine.View, j *workflowJob, s *workflowStep) {
+	keepsLate := s.state == api.StepTimedOut && v.Settings().Version >= feature.LateSignals
 	for _, signal := range j.signals {
-		if s.isQuestion && !signal.isSpent() && signal.name == s.signals[0] {
+		switch {
+		case !s.isQuestion || signal.isSpent() || signal.name != s.signals[0]:
+		case keepsLate && signal.came > s.deadline:
+			m.w.Coverage.Reach("sim.late_signal_kept")
+		default:
 			m.w.Coverage.Reach("sim.answer_unasked")
 			signal.isUnasked = true
 		}
@@ -155,6 +161,24 @@ func (j *workflowJob) hasClosedQuestion(signal []byte) bool {
 		}
 	}
 	return false
+}
+
+// wantsName reports whether an open wait has a signal among its names. A closed
+// question then must not keep that signal out.
+func (j *workflowJob) wantsName(v machine.View, signal []byte) bool {
+	return v.Settings().Version >= feature.LateSignals && slices.ContainsFunc(j.steps, func(s *workflowStep) bool {
+		return !s.isFinal() && slices.Contains(s.signals, string(signal))
+	})
+}
+
+// mayWant is wantsName as far as the node can tell. It keeps only one of 64
+// bits for each rival of a race, and those may also be sets.
+func (j *workflowJob) mayWant(v machine.View, signal []byte) bool {
+	bit := uint64(1) << (sha256.Sum256(signal)[7] % 64) // as api.Step.WakeMask says
+	return j.wantsName(v, signal) || v.Settings().Version >= feature.LateSignals && slices.ContainsFunc(j.steps, func(s *workflowStep) bool {
+		row, _ := v.Step(j.at, s.index)
+		return !s.isFinal() && row.WakeMask&bit != 0
+	})
 }
 
 // takeSignal gives a plain wait the oldest signal of its name, if there is one.

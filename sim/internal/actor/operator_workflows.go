@@ -391,9 +391,10 @@ func (k *workflowOperator) finish(v machine.View) {
 	for _, j := range m.open {
 		if s := j.waitsAt; s != nil && len(s.signals) > 0 && s.deadline == noDeadline {
 			k.signal(j, s.signals[0])
-			// That is refused if a later question has closed the signal's name
-			// (docs/reference/workflows.md), and may be refused at the limit.
-			if j.hasClosedQuestion([]byte(s.signals[0])) || j.waitingSignals() >= m.limits.signals {
+			isClosed := v.Settings().Version < feature.LateSignals && j.hasClosedQuestion([]byte(s.signals[0]))
+			if k.w.Waived(PropertyWakeUp, "a signal ends a wait without a deadline",
+				waiver.When(isClosed, "below format 11, a closed question keeps out the signals of its name"),
+				waiver.When(j.waitingSignals() >= m.limits.signals, "the workflow has too many waiting signals")) {
 				k.add(inspect.Query{Kind: inspect.QueryCancel, Topic: j.queue, Jobs: &inspect.JobQuery{IDs: []wire.JobID{j.id(j.at)}}})
 			}
 		}

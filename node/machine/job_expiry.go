@@ -1,0 +1,45 @@
+package machine
+
+// This file lets a publish end an expired job of its name (jobs.md, "Names").
+// Otherwise the publish would join a job that can never run. Since version 11.
+
+import (
+	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/internal/joboption"
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+)
+
+// noteExpiry remembers the latest start of the job that an op has appended, if
+// the job has a name and expires. Apply cannot read that from the record later.
+func (m *Machine) noteExpiry(o *op.Op, a *Append) {
+	latest, expires := joboption.LatestStart(o.Headers, a.Timestamp)
+	isDeadLetter := expires && wire.Headers(o.Headers).Get(wire.HeaderReason) != nil
+	if !expires || isDeadLetter || m.settings.Version < feature.NameExpiry {
+		return
+	}
+	t, _ := m.topics.find(a.Topic)
+	if g := m.defaultGroup(t); g != nil && g.names(a.Partition).next(a.Sequence) == a.Sequence {
+		m.changeNames(g, a.Partition, func(n *names) { n.sets[setExpiries].Add(keyValue{uint64(a.Sequence), latest}) })
+	}
+}
+
+// isOverdue reports whether a job that has a name has expired before its first
+// start. wall is the leader's clock in Unix ms.
+func (m *Machine) isOverdue(g *group, job JobPlace, wall uint64) bool {
+	latest := g.names(job.Partition).valueOf(setExpiries, job.Sequence)
+	if latest == 0 || wall <= latest {
+		return false
+	}
+	n := m.ledger.find(g.cursors.Find(job.Partition), job.Sequence)
+	return n == 0 || m.ledger.At(n).isGivenBackUnseen()
+}
+
+// isGivenBackUnseen reports whether a job waits again, and no handler has seen
+// any of its deliveries. It then counts as not started.
+func (e *ledgerEntry) isGivenBackUnseen() bool { return e.state == DeliveryWaiting && e.attempts == 0 }
+
+// endOverdue cancels a job for which isOverdue holds, as its delivery would.
+func (m *Machine) endOverdue(g *group, job JobPlace) {
+	host{m.View()}.CancelAffected(g.job(job.Partition, job.Sequence), wire.JobReasonTooLate)
+}
