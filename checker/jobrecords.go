@@ -1,10 +1,6 @@
 package checker
 
-import (
-	"slices"
-
-	"github.com/mortarmq/mortarmq/wire"
-)
+import "slices"
 
 // jobContents finds positions of a topic at which two answers show different
 // messages, and jobs that nobody has published.
@@ -127,18 +123,11 @@ func (x *jobIndex) hasCall(job Job, is func(*ReceiptCall) bool) bool {
 func innocentJobsLive(x *jobIndex) (found []Finding) {
 	for _, life := range x.lives {
 		l := life.grants[len(life.grants)-1].leases[0]
-		isExplained := func() bool { return x.joinsPoison(l) || x.hasCall(life.Job, metDamage) }
-		if life.group.OnlyPoisonDies && x.dead[life.Job] && !slices.Contains(x.h.Poisons, l.Payload) && !isExplained() {
+		if life.group.OnlyPoisonDies && x.dead[life.Job] && !slices.Contains(x.h.Poisons, l.Payload) && !x.joinsPoison(l) {
 			found = append(found, finding(PropertyInnocent, l.At, "%v is no poison, and is a dead letter after attempt %d", life.Job, l.Attempt))
 		}
 	}
 	return found
-}
-
-// metDamage reports whether an ack was refused because its topic's results are
-// damaged. The job then loses an attempt, as docs/reference/jobs.md says.
-func metDamage(c *ReceiptCall) bool {
-	return c.Kind == ReceiptAck && c.Code == wire.CodeInternal
 }
 
 // joinsPoison reports whether a lease went to a worker that already had a

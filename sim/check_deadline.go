@@ -1,6 +1,9 @@
 package sim
 
-import "github.com/mortarmq/mortarmq/clock"
+import (
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/sim/internal/waiver"
+)
 
 // A node that wants to sleep for at least sleepMin is woken earlyBy too soon.
 const (
@@ -25,7 +28,8 @@ func (d *deadlineWatch) started(*simNode) { d.earlyAt = clock.Never }
 func (d *deadlineWatch) afterTurn(n *simNode) {
 	switch {
 	case n.w.Now != d.earlyAt || len(n.inputs) > 0:
-	case n.clockChangedAt >= d.sleptAt: // a timer or a schedule may be due early
+	case n.w.Waived(PropertyLate, "a node asks for each turn that it needs", waiver.When(n.clockChangedAt >= d.sleptAt, "its clock has changed")):
+		// A timer or a schedule may be due early.
 	case len(n.out.Disk) > 0:
 		n.w.Fail(PropertyLate, "the node had asked for no turn, but had work for the disk: %s", n.disk.Describe(&n.out.Disk[0]))
 	case len(n.out.Net)+len(n.out.Answers) > 0:

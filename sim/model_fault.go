@@ -181,10 +181,11 @@ func (m *faultModel) onLog(n *simNode, r *node.LogRecord) {
 // allowsExit checks a node that exited because of a failure. It reports false
 // when the run is over: the exit was wrong, or the node will not start again.
 func (m *faultModel) allowsExit(n *simNode, e *node.Exit) bool {
+	leftBehind := waiver.When(e.Err == disk.OK && !e.Damage && m.wasLeftBehind(n), "it is no member, and the log has passed its pin")
 	switch {
 	case e.Divergent && m.w.replicas.waiveLoss():
 		return false
-	case e.Err == disk.OK && !e.Damage && m.wasLeftBehind(n):
+	case leftBehind != "" && m.w.Waived(PropertyAvailability, "the node does not end by itself", leftBehind):
 		m.w.Coverage.Reach("sim.removed_node_too_old")
 		n.upgraded = true // as its message says
 		return true

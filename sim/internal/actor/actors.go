@@ -351,6 +351,13 @@ func (w *Actors) Reads(topic, group string) bool {
 	return w.readersOf(topic, group) != nil
 }
 
+// ifAckMetDamage waives a check if a node has named damage, and has rejected an
+// ack with INTERNAL. Damaged results cost a healthy job its attempts (jobs.md).
+func (w *Actors) ifAckMetDamage() waiver.Reason {
+	isRejected := func(c checker.ReceiptCall) bool { return c.Kind == checker.ReceiptAck && c.Code == wire.CodeInternal }
+	return waiver.When(w.faults.IfDamage() != "" && slices.ContainsFunc(w.Rec.Jobs.Calls, isRejected), "an ack was rejected because of damage")
+}
+
 // SharedGroups describes the shared groups that clients read.
 func (w *Actors) SharedGroups() (groups []checker.JobGroup) {
 	for _, g := range w.readers {
@@ -359,7 +366,8 @@ func (w *Actors) SharedGroups() (groups []checker.JobGroup) {
 			wasCutOff := func(l *life) bool { return slices.Contains(g.clients, l.client) && w.wasCutOff(l, 0, w.Now) }
 			// With one attempt, a job dies of the first death of its worker.
 			onlyPoisonDies := g.onlyPoisonFails && attempts != 1 &&
-				!w.Waived(checker.PropertyInnocent, "only poison dies", waiver.When(slices.ContainsFunc(w.lives, wasCutOff), "a worker was cut off"))
+				!w.Waived(checker.PropertyInnocent, "only poison dies", waiver.When(slices.ContainsFunc(w.lives, wasCutOff), "a worker was cut off"),
+					w.ifAckMetDamage())
 			groups = append(groups, checker.JobGroup{Topic: q.Name, Name: g.name, ByKey: q.On("by_key"),
 				Attempts: uint16(attempts), OnlyPoisonDies: onlyPoisonDies,
 				KeepsRuns: q.FirstVersion >= feature.JobLookups, LimitsRunning: q.HadRunningLimit, WasReset: q.WasReset[g.name]})

@@ -284,20 +284,29 @@ func (m *entityWatch) observe(v machine.View, j *entityJob, o *op.Op, isSweep bo
 
 func (m *entityWatch) onEnd(j *entityJob, isSilent bool) {
 	hasHook := j.end == wire.JobDead && j.options.OnDead != "" || j.end == wire.JobCancelled && j.options.OnCancel != ""
-	switch hook := j.above(func(a *entityJob) bool { return a.hookOf != nil }); {
-	case !hasHook || isSilent:
-	case j.end == wire.JobCancelled && !j.started && j.above(func(a *entityJob) bool { return a.end == wire.JobCancelled }) != nil:
-		// Its own cancel has overtaken that of its tree, which starts no hook.
+	if !hasHook || isSilent {
+		return
+	}
+	hook := j.above(func(a *entityJob) bool { return a.hookOf != nil })
+	// The cancel of a tree starts no hook for a job that has not started.
+	overtakes := j.end == wire.JobCancelled && !j.started && j.above(func(a *entityJob) bool { return a.end == wire.JobCancelled }) != nil
+	if overtakes {
 		m.w.Coverage.Reach("sim.cancel_overtakes_sweep")
-		m.optional[jobEnd{j.at, j.end}] = true
-	case j.leftHook || j.above(func(a *entityJob) bool { return a.leftHook }) != nil:
-		// It stays in the hook's tree until a sweep has freed the old run.
+	}
+	// It stays in the hook's tree until a sweep has freed the old run.
+	leftHook := j.leftHook || j.above(func(a *entityJob) bool { return a.leftHook }) != nil
+	if leftHook {
 		m.w.Coverage.Reach("sim.end_below_restarted_hook")
+	}
+	mayBeForgotten := hook != nil && (!hook.lives() || j.above(func(a *entityJob) bool { return a.freedEarly }) != nil)
+
+	if m.w.Waived(PropertyHookOnce, "an end has a hook unless it is below one",
+		waiver.When(overtakes, "its own cancel may have overtaken that of its tree"),
+		waiver.When(leftHook, "a hook above it has restarted"),
+		waiver.When(mayBeForgotten, "the broker may have forgotten the hook above it")) {
 		m.optional[jobEnd{j.at, j.end}] = true
-	case hook == nil:
+	} else if hook == nil {
 		m.owed[jobEnd{j.at, j.end}] = true
-	case !hook.lives(), j.above(func(a *entityJob) bool { return a.freedEarly }) != nil: // the broker may have forgotten that it was a hook
-		m.optional[jobEnd{j.at, j.end}] = true
 	}
 }
 

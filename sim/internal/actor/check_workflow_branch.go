@@ -153,7 +153,7 @@ func (m *workflowWatch) meter(v machine.View, j *workflowJob, c *op.WorkflowChan
 	j.endHold()
 	_, _, now := v.Applied()
 	d, _ := v.Delivery(j.at.Group, j.at.Partition, j.at.Sequence)
-	if !d.Suspended || d.Due != now || j.hasSeenLease() && d.Attempts != j.delivery.Attempts {
+	if !d.Suspended || d.Due != now || m.knowsLease(j) && d.Attempts != j.delivery.Attempts {
 		m.fail(PropertyAttempts, j, "it waits for a budget at attempt %d, and has %+v", j.delivery.Attempts, d)
 	}
 }
@@ -190,7 +190,7 @@ func (j *workflowJob) named(list []byte) (steps []*workflowStep, signals []strin
 }
 
 func (m *workflowWatch) beginStep(j *workflowJob, s *workflowStep, c *op.WorkflowChange, res *machine.Result) {
-	if j.hasSeenLease() && !j.runs(c.Delivery) {
+	if m.knowsLease(j) && !j.runs(c.Delivery) {
 		m.fail(PropertyStepKept, j, "it may begin the step %s without a lease", c.Name)
 	}
 	if s == nil && !res.Cancelled {

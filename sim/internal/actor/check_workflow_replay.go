@@ -69,9 +69,12 @@ func (j *workflowJob) nextOrder() uint32 {
 	return j.lastOrder
 }
 
-// hasSeenLease is false during the op that brings a job into the model, such as
-// its first one after a reset.
-func (j *workflowJob) hasSeenLease() bool { return j.delivery.Delivery != 0 }
+// knowsLease reports whether a check can compare an op with its job's lease. It
+// cannot during the op that brings the job into the model, such as its first
+// one after a reset.
+func (m *workflowWatch) knowsLease(j *workflowJob) bool {
+	return !m.w.Waived(PropertyPlaceKept, "an op fits the lease of its job", waiver.When(j.delivery.Delivery == 0, "the model has just met the job"))
+}
 
 func (j *workflowJob) endHold() { j.holds, j.proceedsIfHeld = 0, false }
 
@@ -103,7 +106,7 @@ func (m *workflowWatch) followPlace(v machine.View, j *workflowJob, before stepP
 	isChecked := v.Replays().IsChecked(j.at)
 	if isChecked && j.checkedSince == 0 {
 		j.checkedSince = c.Delivery
-		if !j.mayBeChecked || j.hasSeenLease() && !j.runs(c.Delivery) {
+		if !j.mayBeChecked || m.knowsLease(j) && !j.runs(c.Delivery) {
 			m.fail(PropertyPlaceKept, j, "the op %v marks it as checked, unasked or without a lease", c.Action)
 		}
 	}
@@ -174,7 +177,7 @@ func (m *workflowWatch) diverge(v machine.View, j *workflowJob, c *op.WorkflowCh
 		due += op.LogMillis(c.Millis)
 	}
 	d, _ := v.Delivery(j.at.Group, j.at.Partition, j.at.Sequence)
-	if !res.Cancelled && (!d.Suspended || d.Due != due || j.hasSeenLease() && d.Attempts != j.delivery.Attempts) {
+	if !res.Cancelled && (!d.Suspended || d.Due != due || m.knowsLease(j) && d.Attempts != j.delivery.Attempts) {
 		m.fail(PropertyPlaceKept, j, "it is held at attempt %d until %d, and has %+v", j.delivery.Attempts, due, d)
 	}
 }

@@ -222,8 +222,9 @@ func (x *inquiry) askLists() {
 	x.ask(inspect.QueryGroups, func(a *inspect.Answer) bool { return len(a.Groups) == x.view.Groups() })
 	x.Bytes = 0 // the stats of all groups have no bound
 	x.ask(inspect.QueryStats, func(a *inspect.Answer) bool {
-		// A leader without a majority tells only of itself.
-		return len(a.Stats.Topics) == 0 || slices.ContainsFunc(a.Stats.Groups, func(g inspect.GroupStats) bool { return g.Name == x.group.Name && g.Lag == x.lag() })
+		alone := waiver.When(len(a.Stats.Topics) == 0, "a leader without a majority tells only of itself")
+		return x.w.Waived(PropertyNumbers, "the stats have each group's lag", alone) ||
+			slices.ContainsFunc(a.Stats.Groups, func(g inspect.GroupStats) bool { return g.Name == x.group.Name && g.Lag == x.lag() })
 	})
 }
 
