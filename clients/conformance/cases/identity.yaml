@@ -151,3 +151,24 @@ a signal that the job never takes does not restart it for ever:
     - signal: other
     - expect: done
     - effects: [greet]
+
+a publish does not join a job that has expired:
+  needs: [scheduling]
+  tasks:
+    undo: {hook: true, do: [effect: $ended_reason $n]}
+    mail: {on_cancel: undo, do: [value: $n]}
+  events:
+    - sync:
+    - pause:
+    - {publish: mail, args: {n: 1}, options: {unique: anna, expires: 1ms}, label: anna}
+    - {publish: mail, args: {n: 2}, options: {unique: bob, if_running: join, expires: 1ms}, label: bob}
+    - {status: unset, value: null, timeout: 20ms}
+    - {publish: mail, args: {n: 3}, options: {unique: anna}, label: new anna}
+    - {publish: mail, args: {n: 4}, options: {unique: bob, if_running: join}, label: new bob}
+    - {stored: {state: cancelled, reason: too_late}, job: anna}
+    - {stored: {state: cancelled, reason: too_late}, job: bob}
+    - resume:
+    - {expect: done, job: new anna, result: 3}
+    - {expect: done, job: new bob, result: 4}
+    - reach: too_late 1
+    - reach: too_late 2

@@ -91,3 +91,43 @@ parallel questions have their own ids:
     - {questions: [[sales, 1]], label: sales}
     - {answer: sales, value: true}
     - {expect: done, result: [true, false]}
+
+a race after a question's timeout gets its signal:
+  needs: [handles]
+  edition: "0.8"
+  tasks: {refund: {do: [{ask: approve, subject: 138, timeout: 20ms}, &late {first: late, signals: [approve, reject]}]}}
+  events:
+    - publish: refund
+    - {expect: suspended, waits_for: late}
+    - {signal: approve, value: true}
+    - {expect: done, result: [approve, true]}
+
+a race does not get a signal from before the question:
+  needs: [handles]
+  edition: "0.8"
+  tasks: {refund: {do: [{ask: approve, subject: 138, timeout: 20ms}, *late]}}
+  events:
+    - publish: refund
+    - {signal: approve, value: true}
+    - {expect: suspended, waits_for: late}
+    - {signal: reject, value: 1}
+    - {expect: done, result: [reject, 1]}
+
+# The child takes the only slot, so the job cannot wake before the pause.
+a signal after a question's timeout waits for a stopped worker:
+  needs: [deploys, events during a run]
+  edition: "0.8"
+  tasks: &escalation
+    busy: {priority: high, do: [effect: busy, reach: go]}
+    refund: {do: [{start: busy, task: busy}, {ask: approve, subject: 138, timeout: 100ms}, *late]}
+  events:
+    - publish: refund
+    - reach: busy
+    - {status: unset, value: null, timeout: 150ms}
+    - pause:
+    - effect: go
+    - deploy: *escalation
+    - {signal: approve, value: true}
+    - resume:
+    - {expect: done, result: [approve, true]}
+    - {logged: ignore, times: 0}

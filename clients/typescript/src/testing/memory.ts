@@ -233,7 +233,8 @@ export class MemoryStore implements Store {
     }
     if (id && this.#signalIds.has(id)) return false;
     const asked = this.#steps.get(name);
-    if (asked?.question && isFinal(asked)) {
+    const wants = (step: Kept) => !isFinal(step) && step.signals?.includes(name);
+    if (asked?.question && ![...this.#steps.values()].some(wants)) {
       throw refusal(
         `the question "${name}" is closed, so this answer does not count`,
         "question_closed",
@@ -566,18 +567,21 @@ export class MemoryStore implements Store {
     } else if (this.#isDue(step)) {
       step.state = step.kind === "wait" ? "done" : "timed_out";
     }
+    // A signal after the answer was taken, or after the deadline, is for a later wait.
+    if (step.question && step.state === "done") step.dueAt = this.#test.tick();
+    if (step.question && step.state === "timed_out") step.dueAt ??= this.#test.tick();
     return undefined;
   }
 
   #signalsFor({ signals = [], askedAt = 0, dueAt = Infinity, question }: Kept): Signal[] {
     return this.#signals
-      .filter(({ isAnswer }) => question || !isAnswer)
+      .filter((signal) => question || !(signal.isAnswer || this.#isUnasked(signal)))
       .filter(({ name, sentAt }) => signals.includes(name) && sentAt > askedAt && sentAt < dueAt);
   }
 
   #isUnasked({ name, sentAt }: Signal): boolean {
     const step = this.#steps.get(name);
-    return step?.askedAt !== undefined && (sentAt < step.askedAt || isFinal(step));
+    return step?.askedAt !== undefined && sentAt < (isFinal(step) ? step.dueAt! : step.askedAt);
   }
 
   #isDue({ until = Infinity }: Kept): boolean {

@@ -46,7 +46,10 @@ export class Questions {
 
   async close({ name, state }: Step): Promise<void> {
     if (!this.#open.delete(name)) return;
-    const answers = this.#signals.filter((signal) => signal.name === name);
+    // After a timeout, a signal that came too late is still there for a later wait.
+    const isLeft = ({ unasked, set_aside: isSetAside }: PendingSignal) =>
+      state === "timed_out" && !unasked && !isSetAside;
+    const answers = this.#signals.filter((signal) => signal.name === name && !isLeft(signal));
     const isOneTaken = state === "done" && answers.some(({ unasked }) => !unasked);
     const others = answers.length - Number(isOneTaken);
     if (others > 0) {

@@ -34,6 +34,10 @@ def _now() -> str:
     return datetime.now(timezone.utc).isoformat(timespec="microseconds")
 
 
+def _is_open(step: JSON) -> bool:
+    return bool(step["state"] == "waiting")
+
+
 def _over_limit(limit: str) -> Exception:
     message = f"a workflow may have {limit}"
     return error_of({"name": "QUOTA_EXCEEDED", "reason": "workflow_limit", "message": message})
@@ -134,7 +138,10 @@ class RecordedSteps(Generic[C]):
     def page(self) -> JSON:
         steps = [step.copy() for step in self.steps.values()]
         page = {"items": steps, "status": list(self.status.values()), "restarts": self.restarts}
-        page["signals"] = [{"name": signal["signal"]} for signal in self.signals]
+        page["signals"] = [
+            {"name": signal["signal"], "unasked": self._is_unasked(signal)}
+            for signal in self.signals
+        ]
         page["has_forgotten"] = self._has_forgotten
         patches = list(self._patches.values())
         return page | {"place": {"calls": self._place}, "patches": patches, "holds": self.holds}
@@ -195,11 +202,21 @@ class RecordedSteps(Generic[C]):
         took_one = any(
             step.get("winner", {}).get("kind") == "signal" for step in self.steps.values()
         )
-        return took_one and not all(self._question(signal) for signal in self.signals)
+        return took_one and not all(self._is_spent(signal) for signal in self.signals)
 
     def _question(self, signal: JSON) -> JSON | None:
         step = self.steps.get(signal["signal"], {})
         return step if "question" in step else None
+
+    def _is_unasked(self, signal: JSON) -> bool:
+        """No wait takes a signal that came before its question, or lost to another answer."""
+        if not (question := self._question(signal)):
+            return False
+        return bool(signal["at"] < question["asked_at" if _is_open(question) else "closed_at"])
+
+    def _is_spent(self, signal: JSON) -> bool:
+        """Report whether no later wait can take a signal. An answer by id has one question."""
+        return "question" in signal or self._is_unasked(signal)
 
     def open_questions(self, now: float) -> list[JSON]:
         asked = (step for step in self.steps.values() if "question" in step)
@@ -214,7 +231,7 @@ class RecordedSteps(Generic[C]):
         ]
 
     def restart(self) -> None:
-        self.signals = [signal for signal in self.signals if not self._question(signal)]
+        self.signals = [signal for signal in self.signals if not self._is_spent(signal)]
         self._has_forgotten = False
         self.restarts += 1
         self.stream.on_restart()
@@ -310,6 +327,8 @@ class RecordedSteps(Generic[C]):
             self._take(step, winner)
         else:
             step["state"] = "done" if step["kind"] == "wait" else "timed_out"
+        if "question" in step and (step["state"] == "done" or "closed_at" not in step):
+            step["closed_at"] = next(moments)  # later signals are for later waits
         return self._end_call(step)
 
     def _take(self, step: JSON, winner: JSON) -> None:
@@ -355,7 +374,7 @@ class RecordedSteps(Generic[C]):
         rivals: list[JSON] = []
         for signal in self.signals:
             is_in_time = signal["at"] > max(step["after"], step.get("asked_at", 0))
-            is_for_it = "question" in step or "question" not in signal
+            is_for_it = "question" in step or not self._is_spent(signal)
             if signal["signal"] in step["signals"] and is_in_time and is_for_it:
                 winner = {"kind": "signal", "name": signal["signal"]}
                 rivals.append({"winner": winner, "offer": signal["at"], "value": signal["value"]})
@@ -374,7 +393,8 @@ class RecordedSteps(Generic[C]):
                 problem = "a signal with this id came before the question: answer with a new id"
                 raise ConflictError(problem, "GROUP_EXISTS_MISMATCH", 409)
             return False
-        if (question := self._question(body)) and question["state"] != "waiting":
+        waits = filter(_is_open, self.steps.values())
+        if self._question(body) and all(body["signal"] not in w.get("signals", ()) for w in waits):
             raise ConflictError("the question is closed", "GROUP_EXISTS_MISMATCH", 409)
         size = len(to_json(body["value"]).encode())
         is_large = size > SMALL_VALUE_BYTES_MAX  # those share a room of their own

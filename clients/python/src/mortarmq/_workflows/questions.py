@@ -67,8 +67,10 @@ class Questions:
         job = self._run.job
         if name not in self._open:  # an earlier run has closed it
             return
-        others = sum(each["name"] == name for each in job.saved.signals)
-        if others > is_answered:
+        answers = [each for each in job.saved.signals if each["name"] == name]
+        if not is_answered:  # a signal that came after the timeout is left for a later wait
+            answers = [each for each in answers if each.get("unasked") or each.get("set_aside")]
+        if len(answers) > is_answered:
             text = "job %s ignores answers to %r that came too early, too late or with a wrong type"
             JobLogger(job).warning(text, job.id, name)
         self._open.pop(name, None)
