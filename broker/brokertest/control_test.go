@@ -55,6 +55,7 @@ func TestHeld(t *testing.T) {
 	for i, x := range []struct{ setting, value, held, why string }{
 		{"paused", "true", "paused", "the topic is paused"},
 		{"max_running", "2", "running_limit", "2 jobs in flight use up max_running=2"},
+		{"max_started", "2", "started_limit", "max_started=2 is reached, with 2 jobs in progress"},
 		{"max_rate", "1/h", "rate_limit", "max_rate=1/h allows the next start in"},
 		{"max_running_per_key", "1", "key_running_limit", `has reached max_running_per_key=1; the key is "a"`},
 		{"max_rate_per_key", "1/h", "key_rate_limit", "has reached max_rate_per_key=1/h"},
@@ -76,6 +77,34 @@ func TestHeld(t *testing.T) {
 			t.Errorf("%s: held %q, explained as %s: %s; or no series %s", x.setting, q.Held, all[0].Holds, all[0].Why, series)
 		}
 	}
+}
+
+// Goal: under max_started, explain lists the jobs in progress, and autoscalers
+// count only the jobs that can run.
+func TestExplainMaxStarted(t *testing.T) {
+	c, ctx := brokertest.Start(t).Client(), t.Context()
+	queueWith(t, c, "q", client.QueueOptions{}, client.Settings{"max_started": "2", "retry_backoff_base_ms": "1h", "retry_backoff_max_ms": "1h"}, "aaaaa")
+	wantRunnable := func(want uint64) {
+		t.Helper()
+		if q, err := c.Queue(ctx, "q"); err != nil || q.Runnable != want {
+			t.Errorf("%d jobs are runnable, want %d: %v", q.Runnable, want, err)
+		}
+	}
+	wantRunnable(2)
+	jobs, err := c.Receive(ctx, "q", client.ReceiveOptions{Max: 10})
+	check(t, err)
+	check(t, c.Nack(ctx, jobs[0].Receipt, client.NackOptions{}))
+	wantRunnable(1)
+
+	all, err := admin.Through(c).Explain(ctx, "q", 0, "")
+	check(t, err)
+	p := all[0].InProgress
+	if p.Limit != 2 || p.Count != 2 || len(p.Jobs) != 2 || p.Jobs[0].State != "retrying" || p.Jobs[1].State != "running" {
+		t.Fatalf("in progress: %+v", p)
+	}
+	_, err = c.CancelJob(ctx, "q", p.Jobs[0].Job, client.JobOptions{})
+	check(t, err)
+	wantRunnable(2)
 }
 
 // Goal: explain names the cost that a bucket saves up for, its debt, and the

@@ -71,6 +71,10 @@ func TestMain(m *testing.M) {
 		fmt.Fprintln(os.Stderr, runCartWorker(os.Args[1], os.Args[2]))
 		os.Exit(1)
 	}
+	if os.Getenv(asImportWorker) == "1" {
+		fmt.Fprintln(os.Stderr, runImportWorker(os.Args[1], os.Args[2]))
+		os.Exit(1)
+	}
 	os.Exit(m.Run())
 }
 

@@ -269,6 +269,8 @@ tests:
       - {series: 'mortarmq_group_oldest_due_seconds{job="mortarmq",topic="hung"}', values: 0+60x15}
       - {series: 'mortarmq_group_held{job="mortarmq",topic="hung",reason="running_limit"}', values: 1x15}
       - {series: 'mortarmq_topic_messages_delivered_total{job="mortarmq",topic="hung"}', values: 7x15}
+      - {series: 'mortarmq_group_oldest_due_seconds{job="mortarmq",topic="asleep"}', values: 0+60x15}
+      - {series: 'mortarmq_group_held{job="mortarmq",topic="asleep",reason="started_limit"}', values: 1x15}
       - {series: 'mortarmq_group_oldest_due_seconds{job="mortarmq",topic="forgotten"}', values: 86400+60x15}
       - {series: 'mortarmq_group_held{job="mortarmq",topic="forgotten",reason="paused"}', values: 1x15}
     alert_rule_test:
@@ -278,6 +280,10 @@ tests:
           - exp_labels: {severity: warning, job: mortarmq, topic: hung}
             exp_annotations:
               summary: "hung has a message that is 13m 0s old."
+              runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-7-old-backlog
+          - exp_labels: {severity: warning, job: mortarmq, topic: asleep}
+            exp_annotations:
+              summary: "asleep has a message that is 13m 0s old."
               runbook_url: https://github.com/mortarmq/mortarmq/blob/main/docs/operate/runbooks.md#rb-7-old-backlog
           - exp_labels: {severity: warning, job: mortarmq, topic: forgotten}
             exp_annotations:

@@ -153,6 +153,35 @@ func TestHeldWorkflow(t *testing.T) {
 	p.see("Proceeding: 1 job.", "No job is diverged.")
 }
 
+// Goal: a queue that has reached max_started names the limit and the jobs that
+// use it up, the held ones first.
+func TestMaxStarted(t *testing.T) {
+	t.Parallel()
+	p, n := newTab(t), openNode(t, "", map[string]string{"listen_http": "127.0.0.1:0"})
+	n.call("PUT", "imports", object{"queue": true, "settings": object{"max_started": 3}})
+	for range 5 {
+		n.call("POST", "imports/batch", object{"task": "import", "value": "{}"})
+	}
+	n.call("POST", "imports/wait", object{"receipt": n.receiveOverHTTP("imports"), "name": "approval", "kind": "signal"})
+	n.receiveOverHTTP("imports")
+	n.call("POST", "imports/nack", object{"receipts": []string{n.receiveOverHTTP("imports")}, "diverged": true, "text": "another step"})
+
+	p.visit(n.url)
+	p.open("queue?topic=imports")
+	p.see("New jobs wait, because max_started=3 is reached, with 3 jobs in progress.")
+	if got := p.eval(`[...document.querySelectorAll(".why .jobs .badge")].map((b) => b.textContent).join()`); got != "diverged,suspended,running" {
+		t.Errorf("the jobs in progress are %s", got)
+	}
+	p.pictureIfAsked("max-started", 900)
+	p.click(".why .jobs a", "")
+	p.see("Why it has diverged")
+
+	n.call("PATCH", "imports", object{"settings": object{"max_started": 4}})
+	p.open("queue?topic=imports")
+	p.see("max_started")
+	p.lacks("New jobs wait")
+}
+
 // Goal: a finished workflow shows how long its steps took, opens their cut
 // values, and says when they are gone.
 func TestFinishedWorkflow(t *testing.T) {

@@ -296,6 +296,7 @@ func explanationBody(x *inspect.Explanation) Explanation {
 	b.HeldJobs = x.Counts.HeldJobs
 	b.BlockedBy = Uint64(x.BlockedBy)
 	b.BlockingJob = x.BlockingJob
+	b.InProgress = x.InProgress
 	if x.Priorities != nil {
 		b.Priorities = new(priorityBodies(x.Priorities))
 	}
@@ -344,6 +345,9 @@ func (h *handler) explain(w http.ResponseWriter, r *http.Request) {
 		}
 		if h.isStranger(r) {
 			x.BlockingJob = ""
+			if x.InProgress != nil {
+				x.InProgress.Jobs = nil
+			}
 		}
 		list.Items = append(list.Items, explanationBody(x))
 	}

@@ -70,7 +70,8 @@ type Explanation struct {
 	Priorities  *Priorities // as in Answer
 	reading     bool        // a record is being read
 
-	OldestRunning api.RunningJob // of the group, in any partition
+	OldestRunning api.RunningJob  // of the group, in any partition
+	InProgress    *api.InProgress // likewise; nil without max_started
 }
 
 // owner returns the owner of the partition in words.
@@ -118,7 +119,7 @@ func (i *Inspector) answerExplain(q *Query, w *Wait, a *Answer) bool {
 			return false
 		}
 		w.after = uint16(g.ID)
-		if !a.reserve(q, explanationSize+len(g.Name)) {
+		if !a.reserve(q, explanationSize+len(g.Name)+sizeInProgress(x.InProgress)) {
 			a.refuseTooLarge()
 			return true
 		}

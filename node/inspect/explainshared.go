@@ -55,11 +55,12 @@ func (i *Inspector) reasonShared(t machine.TopicView, g machine.GroupView, x *Ex
 		x.BlockedBy = uint64(s.queue.FirstOfKey(blocked))
 	}
 	x.OldestRunning = i.explainShared(&g).OldestRunning
+	x.InProgress = s.inProgress()
 	hold, why := s.reason(t)
 	if jobs, ok := i.sessions.(jobSessions); ok && x.BlockedBy != 0 {
 		x.BlockingJob = i.view.JobID(jobs.JobTag(t.ID), t.ID, op.PartitionID(x.Partition), op.Sequence(x.BlockedBy)).String()
 	}
-	return hold, why + s.burstNote() + s.indexNote() + s.heldNote(hold)
+	return hold, why + s.startedNote(hold) + s.burstNote() + s.indexNote() + s.heldNote(hold)
 }
 
 func (s *sharedStall) reason(t machine.TopicView) (Hold, string) {

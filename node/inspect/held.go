@@ -21,6 +21,8 @@ const (
 	HoldKeyRunningLimit Hold = "key_running_limit" // the keys of the ready jobs have reached max_running_per_key, or some of them max_rate_per_key
 	HoldKeyRateLimit    Hold = "key_rate_limit"    // the keys of the ready jobs have reached max_rate_per_key
 	HoldKeyLimit        Hold = "key_limit"         // the keys of the ready jobs have reached limits of their own, or are paused
+
+	holdStartedLimit Hold = "started_limit" // max_started jobs are in progress, and none of them is due
 )
 
 const textKeyPaused = "its key is paused: mortarmq limits resume"
@@ -44,6 +46,8 @@ func (i *Inspector) heldBy(g *machine.GroupView, ready uint64) Hold {
 		return ""
 	case limits.RunningFull:
 		return HoldRunningLimit
+	case limits.StartedFull:
+		return holdStartedLimit
 	case limits.RateUntil != 0 && (limits.NextCost > 1 || !i.hasStartable(g)): // a free wake may only lack a worker
 		return HoldRateLimit
 	}
@@ -65,7 +69,7 @@ func (i *Inspector) heldBy(g *machine.GroupView, ready uint64) Hold {
 
 // isLimited reports whether a group has a limit, reached or not.
 func (i *Inspector) isLimited(g *machine.GroupView) bool {
-	limits := [...]op.Setting{op.SettingMaxRunning, op.SettingMaxRate, op.SettingMaxRunningPerKey, op.SettingMaxRatePerKey}
+	limits := [...]op.Setting{op.SettingMaxRunning, op.SettingMaxStarted, op.SettingMaxRate, op.SettingMaxRunningPerKey, op.SettingMaxRatePerKey}
 	isSet := func(s op.Setting) bool { return i.valueFor(g, s) > 0 }
 	return g.Shared && (slices.ContainsFunc(limits[:], isSet) || i.view.NextLimitedKey(g.ID, "") != "")
 }
@@ -98,6 +102,8 @@ func (s *sharedStall) whyHeld(hold Hold) string {
 	switch now := s.source.LogTime(); hold {
 	case HoldRunningLimit:
 		return why + counted(uint64(s.group.Leases), "job") + " in flight use up " + s.limits(op.SettingMaxRunning)
+	case holdStartedLimit:
+		return why + s.whyNoneStarts()
 	case HoldRateLimit:
 		limits, bucket := s.view.Limits(s.group.ID, now), s.view.GroupLimit(s.group.ID, now)
 		return why + s.limits(op.SettingMaxRate) + " allows the next start in " + seconds(s.until(limits.RateUntil)) + costNote(bucket, limits.NextCost)

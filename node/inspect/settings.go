@@ -65,6 +65,9 @@ func (i *Inspector) advised(s op.Setting, topic op.TopicID, group op.GroupID) Se
 	if s == op.SettingMaxBurst {
 		v.Warning = i.sharedBurstWarning(topic, group)
 	}
+	if s == op.SettingMaxStarted && v.Value != 0 {
+		v.Warning = i.exemptWarning(topic, group)
+	}
 	if s == op.SettingFairByCost && v.Value != 0 && i.setting(op.SettingFair, topic, group).Value == 0 {
 		v.Warning = "fair_by_cost has no effect without fair: set fair=true too"
 	}

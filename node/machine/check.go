@@ -378,6 +378,9 @@ func (q queue) check() string {
 			}
 		}
 	}
+	if want := int(q.c.count) - q.notes[noteExempt].Len(); q.inProgress != want {
+		return fmt.Sprintf("%d jobs are in progress, %d counted", want, q.inProgress)
+	}
 	known := 0
 	for _, s := range append(q.subqueues.special[:], q.subqueues.all...) {
 		if s == nil {

@@ -18,6 +18,7 @@ func (g *group) encodeIndex(p op.PartitionID, w *tableWriter) {
 		w.addSet(tagDeclines, p, &l.notes[noteDeclines])
 		w.addSet(tagCharges, p, &l.notes[noteCharge])
 		w.addSet(tagReported, p, &l.notes[noteReported])
+		w.addSet(tagExempt, p, &l.notes[noteExempt])
 		if l.plainTo != 0 {
 			w.addPair(tagPlainTo, g.id, p, keyValue{Key: uint64(l.plainTo)})
 		}
@@ -78,6 +79,9 @@ func (q queue) load(tag byte, which int, p keyValue) bool {
 	case tagReported:
 		q.setNote(noteReported, op.Sequence(p.Key), p.Value)
 		return p.Value != 0
+	case tagExempt:
+		q.setNote(noteExempt, op.Sequence(p.Key), p.Value)
+		return p.Value == 1
 	case tagKeyLimits:
 		return q.m.loadKeyLimit(q.g, p)
 	case tagPlainTo:

@@ -45,6 +45,7 @@ import (
 //	declines      as deferred, with their number in place of due
 //	charges       as deferred, with noteCharge in place of due
 //	reported      as deferred, with noteReported in place of due
+//	exempt        as deferred, with 1 in place of due
 //	ended costs   as reported, for jobs that have ended
 //	key limits    as deferred, in partition 0, with the pairs of keyLimits
 //	too late      as deferred, with one pair: ends.tooLate, 0
@@ -109,6 +110,9 @@ const (
 	tagReported   byte = 126
 	tagEndedCosts byte = 127
 )
+
+// tagExempt is of version 11.
+const tagExempt byte = 128
 
 // tagManyGaps is of version 5.
 const tagManyGaps byte = 90

@@ -139,5 +139,6 @@ func (m *Machine) ensureShared(topic op.TopicID, name string, policy uint8, byKe
 	g := m.makeGroup(&op.Op{Topic: topic, Name: []byte(name), StartPolicy: policy}, t)
 	g.shared = m.newShared(byKey)
 	m.topics.countShared(g, 1)
+	m.noteLimit(g)
 	return g
 }

@@ -50,7 +50,7 @@ func (h host) entryOf(job op.Origin) *ledgerEntry {
 
 func (h host) TopicInfo(id op.TopicID) workflows.Topic {
 	if t, _ := h.m.topics.find(id); t != nil {
-		return workflows.Topic{Exists: true, Partitions: t.partitionCount, Serial: t.serial}
+		return workflows.Topic{Name: t.name, Exists: true, Partitions: t.partitionCount, Serial: t.serial}
 	}
 	return workflows.Topic{}
 }
@@ -194,6 +194,15 @@ func (h host) Suspend(job op.Origin, until workflows.Time, hasRun bool) {
 	}
 	if e.marks&markCancelled != 0 {
 		m.settleCancelled(g, e.partition, e.seq, causeOf(wire.JobReasonCancelled))
+	}
+}
+
+func (h host) Exempt(job op.Origin) {
+	if e := h.entryOf(job); e != nil {
+		q := h.m.changeQueue(h.groupOf(job), job.Partition)
+		at := q.unlist(e)
+		q.setNote(noteExempt, e.seq, 1)
+		q.list(e, at)
 	}
 }
 

@@ -83,6 +83,7 @@ func (m *Machine) endJobsByDeletion(g *group) {
 	for p := range op.PartitionID(g.partitions) {
 		m.workflows.CloseLane(g.id, p)
 	}
+	m.workflows.NoteLimit(g.id, false)
 	for _, t := range g.tables() {
 		if t.remove != nil {
 			t.remove(m, g)

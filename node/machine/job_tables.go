@@ -37,7 +37,7 @@ var jobTables []jobTable
 // Loading a table leads back to the list, so it cannot have an initializer.
 func init() {
 	jobTables = []jobTable{{
-		tags:       []byte{tagRuns, tagJobTags, tagPlainTo, tagRetries, tagDeclines, tagCharges, tagReported},
+		tags:       []byte{tagRuns, tagJobTags, tagPlainTo, tagRetries, tagDeclines, tagCharges, tagReported, tagExempt},
 		encode:     (*group).encodeIndex,
 		load:       (*loader).shared,
 		finishLoad: (*loader).finishQueueIndex,

@@ -145,6 +145,11 @@ func (q queue) index(e *ledgerEntry, at listing, change func(*pairSet, keyValue)
 	if s.ordered {
 		change(&s.jobs, s.pair(sectionDelivered, 0, 0, e.seq))
 	}
+	if q.note(noteExempt, e.seq) == 0 {
+		q.inProgress += times
+		q.g.shared.tally.inProgress += times
+		q.m.shared.tally.inProgress += times
+	}
 	switch e.state {
 	case DeliveryOut:
 		q.indexLease(e, change, times)

@@ -218,7 +218,8 @@ func (q queue) leaseFirst(s *op.Step, id op.DeliveryID, charged charge) bool {
 			return false
 		}
 	}
-	if c.count == q.m.entriesMax(q.g) || q.holds().has(seq) || !q.keyAllows(job.tag.key, charged.required()) || !q.mayStartFirst(&job, s.Receive) {
+	isFull := c.count == q.m.entriesMax(q.g) || q.policy.roomToStart(q.g.shared) == 0
+	if isFull || q.holds().has(seq) || !q.keyAllows(job.tag.key, charged.required()) || !q.mayStartFirst(&job, s.Receive) {
 		return false
 	}
 
@@ -234,6 +235,9 @@ func (q queue) leaseFirst(s *op.Step, id op.DeliveryID, charged charge) bool {
 		q.addTag(seq, job.tag)
 	}
 	q.setNote(noteRetries, seq, s.Retries)
+	if q.m.workflows.HasLane(q.g.id, q.part) && q.m.workflows.Replays.IsExempt(e.job()) { // it was exempt before a redrive
+		q.setNote(noteExempt, seq, 1)
+	}
 	q.beginLease(e, s, id)
 	q.countStart(seq, at, kind, charged)
 	q.list(e, at)

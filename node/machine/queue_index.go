@@ -33,11 +33,12 @@ type queueIndex struct {
 	// have the normal priority, though a later one has another. It may be 0.
 	plainTo op.Sequence
 
-	runs    int                // of the cursor
-	tagged  int                // delayed jobs in tags
-	blocked int                // jobs that wait behind the first one of an ordered subqueue
-	free    int                // jobs that wait, and whose next start costs nothing
-	waits   [priorityCount]int // jobs that are neither in flight nor dead, by level
+	inProgress int                // entries that count towards max_started: all but the exempt ones
+	runs       int                // of the cursor
+	tagged     int                // delayed jobs in tags
+	blocked    int                // jobs that wait behind the first one of an ordered subqueue
+	free       int                // jobs that wait, and whose next start costs nothing
+	waits      [priorityCount]int // jobs that are neither in flight nor dead, by level
 
 	// These differ from node to node, and Apply decides nothing by them.
 
@@ -64,20 +65,21 @@ func (l *queueIndex) tagOf(seq op.Sequence) (jobTag, bool) {
 
 // tally counts what queue indexes hold: those of one group, or of all.
 type tally struct {
-	indexes   int
-	leases    int // entries that are Out
-	keyless   int // of them, those in the subqueues of keyNone
-	runs      int
-	tags      int
-	tagged    int // of tags, those of delayed jobs
-	blocked   int
-	subqueues int
-	tats      int // in limiters
-	keyed     int // messages in keys
-	parked    int
-	notes     int
-	suspended int
-	free      int
+	indexes    int
+	leases     int // entries that are Out
+	keyless    int // of them, those in the subqueues of keyNone
+	runs       int
+	tags       int
+	tagged     int // of tags, those of delayed jobs
+	blocked    int
+	subqueues  int
+	tats       int // in limiters
+	keyed      int // messages in keys
+	parked     int
+	notes      int
+	suspended  int
+	free       int
+	inProgress int
 
 	limitedKeys int // they have a limit on their number, and none on their bytes
 }
@@ -114,6 +116,7 @@ func (t *tally) add(x tally, times int) {
 	t.notes += x.notes * times
 	t.suspended += x.suspended * times
 	t.free += x.free * times
+	t.inProgress += x.inProgress * times
 	t.limitedKeys += x.limitedKeys * times
 }
 
@@ -122,7 +125,7 @@ func (l *queueIndex) tally() tally {
 	t := tally{
 		indexes: 1, leases: l.inFlight.Len(), runs: l.runs, tags: l.tags.Len(), tagged: l.tagged, blocked: l.blocked,
 		subqueues: len(l.subqueues.all), keyed: l.keys.bySeq.Len(), parked: l.parked,
-		suspended: l.suspended.Len(), free: l.free,
+		suspended: l.suspended.Len(), free: l.free, inProgress: l.inProgress,
 	}
 	for kind := range noteKinds {
 		t.notes += l.notes[kind].Len()
@@ -142,6 +145,7 @@ const (
 	noteDeclines                 // how often it was declined since a handler last failed it
 	noteCharge                   // the charge of its last run; since version 8
 	noteReported                 // 1 plus the sum of the costs that its runs have reported; since version 9
+	noteExempt                   // 1 if it does not count towards max_started; since version 11
 	noteKinds
 )
 

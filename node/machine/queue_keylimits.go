@@ -247,7 +247,7 @@ func (v View) KeyLimit(id op.GroupID, text string, now op.LogMillis) LimitView {
 func (v View) IsLimited(id op.GroupID, key []byte) bool {
 	g := v.m.groups.find(id)
 	p := v.m.policyOf(g)
-	if p.rate.limits() || p.maxRunning > 0 || p.maxUnsettled > 0 {
+	if p.rate.limits() || p.maxRunning > 0 || p.maxStarted > 0 || p.maxUnsettled > 0 {
 		return true
 	}
 	if !p.keyed {

@@ -38,6 +38,8 @@ type planning struct {
 	visits  []*visit
 	used    int // of visits
 
+	roomToStart int // first leases that max_started allows, in all partitions
+
 	onlyFree bool // the group waits for its bucket, so only free wakes start
 }
 
@@ -106,6 +108,7 @@ func (p *Plan) Begin(v View, id op.GroupID, now op.LogMillis, lacksMemory bool) 
 	}
 	p.planning = planning{group: g.shared, policy: m.policyOf(g), now: now, wake: never, clock: g.shared.clock, spent: g.shared.spent, visits: p.visits}
 	p.partitions, p.byRank = p.partitions[:0], p.byRank[:0]
+	p.roomToStart = p.policy.roomToStart(g.shared)
 	acks := p.takeAcks(v, id)
 	p.room, p.bucket = p.policy.room(g.shared.tally.leases-len(acks)), m.bucketOf(g, limiterOfGroup, 0, now)
 	if p.room > 0 {
@@ -180,7 +183,8 @@ func (p *Plan) partition(part op.PartitionID) *partitionPlan {
 // Next returns the job that starts next:
 //
 //  1. None while the group is paused, or at one of its limits. Its rate does
-//     not hold back a free wake.
+//     not hold back a free wake, and max_started holds back only the jobs that
+//     were never delivered.
 //  2. Otherwise one of the highest priority that has a job that may start.
 //  3. With fair, one of the key with the fewest running jobs, and among those
 //     of the key that was served longest ago. With fair_by_cost too, one of
@@ -267,6 +271,22 @@ func (p *Plan) Take() {
 	p.chosen.from.share.budget.take(p.chosen.cost)
 	p.chosen.in.take(p.chosen.from, &p.chosen.job)
 	p.pay(p.chosen.cost)
+	if p.chosen.job.isFirst() {
+		p.countFirst()
+	}
+}
+
+// countFirst counts the first lease of a job against max_started. At the limit,
+// all partitions go on with only the jobs that have started before.
+func (p *Plan) countFirst() {
+	p.roomToStart--
+	if p.roomToStart > 0 {
+		return
+	}
+	for i := range p.partitions {
+		p.partitions[i].firsts = 0
+		p.partitions[i].rewind()
+	}
 }
 
 // pay counts a start against the group's limits.
@@ -344,10 +364,11 @@ func (p *Plan) TakePending(view *QueueView, before int, key op.KeyHash, alone bo
 		mustSave := key == 0 && p.keyless.budget.saver != nil
 		isNext = alone && !mustSave && !view.LacksIndex() && (s == nil || s.waiting() == 0 && !s.ordered)
 	}
-	if !isNext || p.room == 0 || p.onlyFree || before >= room {
+	if !isNext || p.room == 0 || p.roomToStart == 0 || p.onlyFree || before >= room {
 		return false
 	}
 	p.pay(1)
+	p.countFirst()
 	return true
 }
 
@@ -455,6 +476,7 @@ func (in *partitionPlan) begin(p *planning, lacksMemory bool) {
 	if lacksMemory {
 		in.firsts = roomUnder(1, unacked)
 	}
+	in.firsts = min(in.firsts, p.roomToStart)
 	if !p.policy.keyed && q.c.next > in.view.prioritized() {
 		in.unreached = q.c.next
 	}

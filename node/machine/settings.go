@@ -106,6 +106,7 @@ type policy struct {
 	keyed        bool
 	paused       bool
 	maxRunning   int
+	maxStarted   int
 	rate         rate
 	maxUnsettled int
 	maxBlocked   int
@@ -122,6 +123,10 @@ func (p *policy) room(running int) int {
 	}
 	return roomUnder(p.maxRunning, running)
 }
+
+// roomToStart returns how many jobs of a group max_started lets have their
+// first lease.
+func (p *policy) roomToStart(g *sharedGroup) int { return roomUnder(p.maxStarted, g.tally.inProgress) }
 
 // ranking is the part of a policy that the ranks of subqueues depend on.
 type ranking struct {
@@ -158,6 +163,7 @@ func (m *Machine) readPolicy(g *group) (p policy) {
 	// A group cannot undo the pause of its topic.
 	p.paused = g.overrides.Value(op.SettingPaused)+m.topics.overrides(g.topic).Value(op.SettingPaused) != 0
 	p.maxRunning = int(value(op.SettingMaxRunning))
+	p.maxStarted = int(value(op.SettingMaxStarted))
 	p.rate = newRate(value(op.SettingMaxRate), value(op.SettingMaxBurst))
 	p.maxUnsettled = int(m.ownSetting(g, op.SettingMaxUnsettled))
 	p.maxBlocked = int(value(op.SettingMaxBlocked))

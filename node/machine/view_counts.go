@@ -211,6 +211,7 @@ func (v View) Startable(id op.GroupID, ready uint64, now op.LogMillis) uint64 {
 		}
 	}
 	v.m.work.Visit((int(g.partitions) + d.keys) / pairsPerVisit)
+	n = min(n, d.retries+policy.roomToStart(g.shared))
 	return min(ready, uint64(min(n, roomUnder(policy.maxRunning, g.shared.tally.leases), d.rateRoom(limiterOfGroup, 0)+d.free)))
 }
 
@@ -221,6 +222,7 @@ type demand struct {
 	now op.LogMillis
 
 	keys    int // that it has looked at
+	retries int // due jobs that have started before, which max_started does not hold back
 	free    int // due jobs that may be free wakes, which no rate holds back
 	keyless int // room left for jobs without a key, which all partitions share
 }
@@ -244,6 +246,7 @@ func (d *demand) keyRoom(key keyID, running int) int {
 func (d *demand) ofPartition(view *QueueView) int {
 	q := view.queue()
 	retries := q.waiting.Len() - q.waiting.CountFrom(uint64(d.m.retryTimeAt(d.now))+1)
+	d.retries += retries
 	firsts := min(view.unsettled()-uint64(q.c.count), uint64(roomUnder(q.policy.maxUnsettled, q.unacked())))
 	n := min(retries+int(firsts), roomUnder(wire.MaxUnsettled, q.inFlight.Len()))
 	free := min(retries, q.free)

@@ -477,6 +477,12 @@ type GroupLimits struct {
 	RateUntil   op.LogMillis // max_rate allows the next start at this log time; 0: now
 	NextCost    uint32       // of that start, or 1 if it is not known
 	LimitedKeys int          // that have limits of their own
+
+	// These are zero without max_started.
+
+	InProgress  int  // jobs that count towards it
+	Exempt      int  // jobs that have started, and do not count
+	StartedFull bool // it is reached, and no job that has started is due
 }
 
 // Limits returns the limits that a shared group has reached at now.
@@ -493,6 +499,17 @@ func (v View) Limits(id op.GroupID, now op.LogMillis) GroupLimits {
 	b := v.m.bucketOf(g, limiterOfGroup, 0, now)
 	if wait := b.wait(limits.NextCost); wait > 0 {
 		limits.RateUntil = now + wait
+	}
+	if p.maxStarted == 0 {
+		return limits
+	}
+	limits.InProgress, limits.StartedFull = g.shared.tally.inProgress, p.roomToStart(g.shared) == 0
+	v.m.work.Visit(int(g.partitions) / pairsPerVisit)
+	for part := range op.PartitionID(g.partitions) {
+		if l := g.shared.queueIndex(part); l != nil {
+			limits.Exempt += l.notes[noteExempt].Len()
+			limits.StartedFull = limits.StartedFull && !hasDue(&l.waiting, v.m.retryTimeAt(now))
+		}
 	}
 	return limits
 }

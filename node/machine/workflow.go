@@ -138,7 +138,16 @@ func (m *Machine) changeOverrides(g *group, settings *op.Overrides, changed op.O
 	}
 	before, beforeInHistory := m.keepFinished(g), m.keepInHistory(g)
 	*settings = changed
+	m.noteLimit(g)
 	if m.keepFinished(g) != before || m.keepInHistory(g) != beforeInHistory {
 		m.workflows.Replan(g.id)
+	}
+}
+
+// noteLimit tells package workflows whether a group has max_started. A replay
+// of the metadata log leaves that to the checkpoint.
+func (m *Machine) noteLimit(g *group) {
+	if m.hasWorkflows(g) && m.settings.Version >= feature.MaxStarted && !m.metadataOnly {
+		m.workflows.NoteLimit(g.id, m.ownSetting(g, op.SettingMaxStarted) != 0)
 	}
 }

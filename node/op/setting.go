@@ -53,6 +53,7 @@ const (
 	SettingMaxCost
 	SettingMaxBurstPerKey
 	SettingFairByCost
+	SettingMaxStarted
 
 	// SettingEnd is one above the last setting.
 	SettingEnd
@@ -308,6 +309,11 @@ var settingInfos = [SettingEnd]SettingInfo{
 		Name: "fair_by_cost", Since: VersionNinth, OfGroups: true, SharedOnly: true,
 		Unit: UnitBool, Default: 0, Min: 0, Max: 1,
 		Usage: "with fair, give each key an equal share of cost, such as tokens, instead of an equal number of running jobs",
+	},
+	SettingMaxStarted: {
+		Name: "max_started", Since: VersionEleventh, OfGroups: true, SharedOnly: true,
+		Default: 0, Min: 0, Max: 1_000_000,
+		Usage: "maximum number of jobs in progress, including suspended workflows and jobs that wait for a retry; 0 means no limit",
 	},
 }
 

@@ -50,6 +50,32 @@ type Explanation struct {
 	Priorities *[]PriorityCount `json:"priorities,omitempty"`
 	// HeldJobs is as in Backlog.
 	HeldJobs uint64 `json:"held_jobs,omitempty"`
+	// InProgress is nil unless the group has max_started.
+	InProgress *InProgress `json:"in_progress,omitempty"`
+}
+
+// InProgress describes the jobs that count towards max_started, in all
+// partitions of a group.
+type InProgress struct {
+	_ struct{}
+	// Limit is the value of max_started.
+	Limit int `json:"limit"`
+	// Count exceeds Limit if the limit was set or lowered after those jobs had
+	// started.
+	Count int `json:"count"`
+	// Exempt is the number of further workflows that are in progress. They do
+	// not count, because they could keep their children from starting.
+	Exempt int `json:"exempt,omitempty"`
+	// Jobs has up to 20 of the jobs that count, the held ones first.
+	Jobs []JobInProgress `json:"jobs,omitempty"`
+}
+
+// JobInProgress is a job that counts towards max_started.
+type JobInProgress struct {
+	_   struct{}
+	Job string `json:"job"`
+	// State is as in a Job, but may also be JobSuspended or JobHeld.
+	State string `json:"state"`
 }
 
 // Group is an item of /v1/groups. The body of /v1/groups/{name} is one with
@@ -76,8 +102,8 @@ type Group struct {
 	// if it had more workers. Scale workers by it.
 	Runnable uint64 `json:"runnable"`
 	// Held is set while a pause or a limit keeps all its jobs from starting:
-	// paused, running_limit, rate_limit, key_running_limit, key_rate_limit or
-	// key_limit.
+	// paused, running_limit, started_limit, rate_limit, key_running_limit,
+	// key_rate_limit or key_limit.
 	Held string `json:"held,omitempty"`
 	// Priorities counts the waiting jobs, the highest priority first. It is
 	// empty if all have the normal one, and in a list.

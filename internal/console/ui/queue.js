@@ -17,9 +17,11 @@ import { inline } from "./payload.js";
 import { settingsCard } from "./settings.js";
 import { deadCount } from "./topics.js";
 import { blocker, runningJob, status, troubles } from "./trouble.js";
-import { action, ask, card, groupName, link, note, stateOf, toast } from "./widgets.js";
+import { action, ask, card, groupName, jobLink, link, note, stateBadge, stateOf, toast } from "./widgets.js";
 
-const limitNames = ["max_running", "max_rate", "max_burst", "fair", "fair_by_cost", "max_running_per_key", "max_rate_per_key", "max_burst_per_key"];
+const limitNames = [
+  "max_running", "max_started", "max_rate", "max_burst", "fair", "fair_by_cost", "max_running_per_key", "max_rate_per_key", "max_burst_per_key",
+];
 const keysShown = 8;
 // So many jobs are read for their keys, if the queue does not count by key.
 const keySample = 1000;
@@ -107,7 +109,7 @@ export function queuePage(view) {
       const blocking = await blockingJob(topic, group, g, mayRead && !t.dead_letter_topic_of);
       // That job is the whole reason if no other one waits for a retry.
       const rest = mine && blocking ? { ...mine, still: mine.still && mine.holds !== "blocked", failing: g.retrying > 1 ? mine.failing : 0 } : mine;
-      update(reasons, rest && await troubles(t, rest, mayRead), blocking);
+      update(reasons, rest && await troubles(t, rest, mayRead), blocking, await jobsInProgress(topic, group, g));
     };
     await Promise.all([parts.refreshList(), drawReasons(), mayRead && side.isConnected && drawKeys()]);
   };
@@ -217,6 +219,26 @@ async function blockingJob(topic, group, g, wanted) {
     job.error
       ? [` Its attempt ${job.attempts - Number(job.state === "running")} has failed: `, h("code", { class: "alarm" }, job.error_summary ?? job.error)]
       : ` It is ${job.suspended ? "suspended" : "delayed"}.`);
+}
+
+/**
+ * Names the jobs that use up max_started, if others wait because of them.
+ * @param {string} topic
+ * @param {string} group
+ * @param {Group} g
+ */
+async function jobsInProgress(topic, group, g) {
+  if (g.ready === 0 || !g.settings.some((s) => s.name === "max_started" && s.value > 0)) return undefined;
+  const { items } = await get("v1/explain", { topic, partition: 0, ...(group ? { group } : { queue: topic }) });
+  /** @type {{limit: number, count: number, jobs?: {job: string, state: string}[]} | undefined} */
+  const progress = items[0].in_progress;
+  if (!progress || progress.count < progress.limit) return undefined;
+  const { limit, count, jobs = [] } = progress;
+  return h("div", { class: "why" },
+    "New jobs wait, because ", h("code", {}, `max_started=${limit}`), ` is reached, with ${counted(count, "job")} in progress.`,
+    h("div", { class: "jobs" },
+      jobs.map((j) => h("span", {}, jobLink(topic, group, j.job), " ", stateBadge(j.state))),
+      jobs.length > 0 && count > jobs.length && h("span", {}, `and ${number(count - jobs.length)} more`)));
 }
 
 /**

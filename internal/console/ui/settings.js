@@ -27,6 +27,7 @@ const meanings = {
   fair: "Share the workers fairly between keys: the key with the fewest running jobs goes next.",
   fair_by_cost: "With fair, each key gets an equal share of cost, such as tokens, instead of an equal number of running jobs.",
   max_running: "Concurrency limit: the maximum number of running jobs. 0 is no limit.",
+  max_started: "Maximum number of jobs in progress, including suspended workflows and jobs that wait for a retry. 0 is no limit.",
   max_running_per_key: "Concurrency limit for each key. 0 is no limit.",
   max_rate: "Rate limit on job starts or their cost, such as 10/s, 300/15m or 1000/d. 0 is no limit.",
   max_rate_per_key: "Rate limit for each key. 0 is no limit.",

@@ -180,7 +180,7 @@ func (c *workflowCheck) keeps(w *workflow, seq op.Sequence) bool {
 func (t *tables) CountRows(note func(table string, rows int)) {
 	for i, rows := range t.Stored() {
 		switch rows {
-		case &t.lanes, &t.stamps, &t.eras, &t.forks, &t.hooks.lastOnCancel, &t.freedEarly: // these last as long as their queues
+		case &t.lanes, &t.stamps, &t.eras, &t.forks, &t.hooks.lastOnCancel, &t.freedEarly, &t.started.since: // these last as long as their queues
 		default:
 			note(fmt.Sprint("table ", i, " of workflows"), rows.Len())
 		}

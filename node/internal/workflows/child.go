@@ -190,6 +190,7 @@ func (x *workflowOp) spawn(o *op.Op) {
 	x.t.sets.Set(x.ref().key(), set)
 	job := x.t.ensureLane(op.Origin{Group: g, Partition: o.Partition, Sequence: seq})
 	x.t.addChild(job, childRef{x.ref(), x.Index}, child{expires: x.Millis != 0, sharesStream: x.SharesStream})
+	x.t.exemptAncestors(job)
 }
 
 // admitChild returns the group of a new child, or refuses.
@@ -202,7 +203,8 @@ func (x *workflowOp) admitChild(o *op.Op, set *childSet) op.GroupID {
 	if x.exists {
 		steps = 0
 	}
-	switch queue := x.t.host.QueueOf(o.Topic); {
+	queue := x.t.host.QueueOf(o.Topic)
+	switch deadlock := x.whyChildDeadlocks(queue); {
 	case queue == 0:
 		x.res.refuse(wire.CodeMalformedPayload, textChildNeedsQueue)
 	case x.t.host.GroupInfo(queue).IsByKey:
@@ -211,6 +213,8 @@ func (x *workflowOp) admitChild(o *op.Op, set *childSet) op.GroupID {
 		x.res.refuse(wire.CodeMalformedPayload, textChildUnique)
 	case x.Index > set.spawned:
 		x.res.refuse(wire.CodeMalformedPayload, textChildNumber)
+	case deadlock != "":
+		x.res.refuse(wire.CodeMalformedPayload, deadlock)
 	case x.w.depth >= wire.MaxWorkflowDepth:
 		x.refuse(WorkflowAtLimit, TextWorkflowDepth)
 	case int(x.w.children) >= x.t.limits.Children:

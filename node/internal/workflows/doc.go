@@ -25,9 +25,9 @@
 // Begin with workflow.go, which has the tables and the life above, and lane.go
 // and step.go, which have their keys and rows. apply.go applies a worker's op,
 // and sweep.go a sweep. child.go, wait.go, failure.go, cancel.go, restart.go,
-// question.go, replay.go, hold.go and hook.go each add one feature. view*.go
-// read the rows, checkpoint.go stores them, and check.go verifies them.
-// docs/design/workflows.md has the reasons for the design.
+// question.go, replay.go, hold.go, hook.go and limit.go each add one feature.
+// view*.go read the rows, checkpoint.go stores them, and check.go verifies
+// them. docs/design/workflows.md has the reasons for the design.
 //
 // # Invariants
 //

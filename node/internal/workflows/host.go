@@ -12,8 +12,9 @@ import (
 // it. A job that is passed to it is in a group that exists, unless the method
 // says otherwise.
 type Host interface {
-	Version() uint8 // of the log's format
-	Now() Time      // of the op that is being applied
+	Version() uint8                               // of the log's format
+	Now() Time                                    // of the op that is being applied
+	Applied() (op.Number, op.Epoch, op.LogMillis) // of that op's entry
 	LogTimeOf(t Time) op.LogMillis
 	HistoryTerms() history.Terms
 
@@ -61,6 +62,8 @@ type Host interface {
 	// is cancelled, it ends instead.
 	Suspend(job op.Origin, until Time, hasRun bool)
 	MakeDue(job op.Origin)
+	// Exempt takes a job out of the count of max_started, if it has started.
+	Exempt(job op.Origin)
 	// NoteOverBudget comes before a Suspend. The job then starts only once its
 	// key and its queue are out of debt.
 	NoteOverBudget(job op.Origin)
@@ -77,6 +80,7 @@ type Host interface {
 
 // Topic describes a topic.
 type Topic struct {
+	Name       string
 	Exists     bool
 	Partitions uint16
 	Serial     uint64 // tells it from a deleted topic with the same id

@@ -6,6 +6,7 @@ package workflows
 
 import (
 	"github.com/mortarmq/mortarmq/internal/feature"
+	"github.com/mortarmq/mortarmq/node/internal/table"
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
@@ -19,12 +20,15 @@ func (t *tables) endedNow() progress {
 }
 
 // Replan has sweeps give the ended workflows of a queue their new times.
-func (t *tables) Replan(g op.GroupID) {
+func (t *tables) Replan(g op.GroupID) { t.beginWalks(&t.replans, g) }
+
+// beginWalks gives each lane of a queue a row in walks, at its beginning.
+func (t *tables) beginWalks(walks *table.Table[sequenceRow], g op.GroupID) {
 	partitions := t.host.GroupInfo(g).Partitions
 	t.work.Visit(int(partitions) / pairsPerVisit)
 	for p := range op.PartitionID(partitions) {
 		if id := t.front.laneOf(g, p); id != 0 {
-			t.replans.Set(id.key(), sequenceRow{})
+			walks.Set(id.key(), sequenceRow{})
 		}
 	}
 }

@@ -23,6 +23,7 @@ const (
 	flagStepFailed                                // a step has counted a failure of its own
 	flagGaveUp                                    // a final failure has left its handler
 	flagHook                                      // it has ended as a hook, so its tree has no hooks
+	flagExempt                                    // it does not count towards max_started; since version 11
 )
 
 func (t *tables) hasFlag(w *workflow, flag workflowFlag) bool {

@@ -51,6 +51,8 @@ func (t *tables) sweepRow(early bool) bool {
 		} else {
 			t.endWorkflow(&w, wire.JobForgotten)
 		}
+	case t.started.walks.Len() > 0:
+		t.exemptNext()
 	case t.replans.Len() > 0:
 		t.replanNext()
 	case t.historyIsDue() <= t.host.Now() || early && t.inHistory.Len() > 0: // history is freed first

@@ -89,6 +89,7 @@ type rows interface {
 	// What happens to queues.
 	CloseLane(g op.GroupID, p op.PartitionID)
 	Replan(g op.GroupID)
+	NoteLimit(g op.GroupID, isLimited bool)
 	ReplanHistories()
 
 	// Checkpoints.
@@ -189,4 +190,5 @@ type replays interface {
 	HeldIn(id op.GroupID, p op.PartitionID) int
 	NextHeld(id op.GroupID, p op.PartitionID, from op.Sequence) op.Sequence
 	OpenWaits(job op.Origin) int
+	IsExempt(job op.Origin) bool
 }

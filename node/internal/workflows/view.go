@@ -296,6 +296,7 @@ const (
 	EffectCancelled               // it has expired, or ended with a cancelled workflow
 	EffectMarked                  // it is cancelled likewise, but still runs
 	EffectReleased                // a hook for which it may have waited has ended
+	EffectExempted                // it no longer counts towards max_started
 )
 
 func (t *tables) noteAffected(job jobRef, effect Effect) {
@@ -306,7 +307,7 @@ func (t *tables) noteAffected(job jobRef, effect Effect) {
 // NextSweep returns the log time from which on a WorkflowSweep has
 // work.
 func (t *tables) NextSweep() (op.LogMillis, bool) {
-	if t.urgent.Len()+t.closed.Len()+t.replans.Len()+t.restarting.Len() > 0 {
+	if t.urgent.Len()+t.closed.Len()+t.replans.Len()+t.restarting.Len()+t.started.walks.Len() > 0 {
 		return 0, true
 	}
 	due := min(firstDue(&t.dead), firstDue(&t.ended), firstDue(&t.expiring), firstDue(&t.stopping), t.historyIsDue())

@@ -73,6 +73,7 @@ func assert(ok bool, invariant string) {
 //  9. A workflow changes its state only as nextStates allows.
 //  10. A step keeps its kind. A final one never changes, unless it is a status
 //     or an operator has it forgotten.
+//  11. max_started causes no deadlock (see limitTable).
 type tables struct {
 	front  *Table
 	host   Host
@@ -120,6 +121,8 @@ type tables struct {
 	// These are of version 8 too (stream.go).
 	streams    streams.Table
 	freedEarly table.Table[sequenceRow] // by laneID.key: the newest job that has lost its stream for lack of room
+
+	started limitTable // since version 11
 
 	// The rest is derived from the tables.
 
@@ -279,6 +282,8 @@ func (t *tables) put(w *workflow) {
 	assert(w.id.lane != 0 && w.current >= w.id.seq, "M33.1")
 	if old, ok := t.workflows.Get(w.id.key()); ok {
 		t.count(&workflow{w.id, old}, -1)
+	} else {
+		t.noteBegan(w)
 	}
 	t.workflows.Set(w.id.key(), w.workflowRow)
 	t.count(w, 1)
@@ -291,6 +296,7 @@ func (t *tables) remove(w *workflow) {
 	t.count(w, -1)
 	t.notes.Delete(w.id.key())
 	t.outcomeBytes.Delete(w.id.key())
+	t.started.began.Delete(w.id.key())
 	if r, ok := t.restarts.Get(w.id.key()); ok {
 		t.releaseValue(w.id.lane, r.arguments)
 		t.restarts.Delete(w.id.key())

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"fmt"
 	"strconv"
 
 	"github.com/spf13/pflag"
@@ -81,6 +82,12 @@ func explain(ctx context.Context, c *call, a *admin.Client) error {
 		}
 		if x.BlockingJob != "" {
 			t.row("blocking_job", x.BlockingJob)
+		}
+		if p := x.InProgress; p != nil {
+			t.row("in_progress", fmt.Sprintf("count=%d max_started=%d exempt=%d", p.Count, p.Limit, p.Exempt))
+			for _, j := range p.Jobs {
+				t.row("job_in_progress", fmt.Sprintf("job=%s state=%s", j.Job, j.State))
+			}
 		}
 		if x.Priorities != nil {
 			for _, p := range *x.Priorities {

@@ -12,7 +12,7 @@ func (d *dispatch) heldBy() string {
 		return "paused"
 	}
 	limited := limits.LimitedKeys > 0 || d.gs.host.LacksStorage(d.state.Topic)
-	for _, s := range [...]op.Setting{op.SettingMaxRunning, op.SettingMaxRunningPerKey, op.SettingMaxRate, op.SettingMaxRatePerKey} {
+	for _, s := range [...]op.Setting{op.SettingMaxRunning, op.SettingMaxStarted, op.SettingMaxRunningPerKey, op.SettingMaxRate, op.SettingMaxRatePerKey} {
 		limited = limited || view.GroupSetting(id, s, s.Info().Default) != 0
 	}
 	for p := op.PartitionID(0); limited && uint16(p) < d.state.Partitions; p++ {

@@ -1,0 +1,94 @@
+package inspect
+
+// This file names the jobs that count towards max_started.
+
+import (
+	"github.com/mortarmq/mortarmq/node/op"
+	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
+)
+
+const (
+	inProgressShown = 20   // jobs that an explanation names
+	inProgressSeen  = 1024 // jobs that it looks at to find them
+)
+
+// inProgress describes the group's use of max_started, or returns nil if the
+// group has no such limit.
+func (s *sharedStall) inProgress() *api.InProgress {
+	limit := s.valueFor(&s.group, op.SettingMaxStarted)
+	sessions, ok := s.sessions.(jobSessions)
+	if limit == 0 || !ok {
+		return nil
+	}
+	id, now, replays := s.group.ID, s.source.LogTime(), s.view.Replays()
+	limits := s.view.Limits(id, now)
+	all := &api.InProgress{Limit: int(limit), Count: limits.InProgress, Exempt: limits.Exempt}
+
+	seen := 0
+	hasRoom := func() bool { return len(all.Jobs) < inProgressShown && seen < inProgressSeen }
+	add := func(p op.PartitionID, seq op.Sequence, state string) {
+		if !replays.IsExempt(op.Origin{Group: id, Partition: p, Sequence: seq}) {
+			job := s.view.JobID(sessions.JobTag(s.group.Topic), s.group.Topic, p, seq)
+			all.Jobs = append(all.Jobs, api.JobInProgress{Job: job.String(), State: state})
+		}
+	}
+	// Held jobs come first, because they stay until somebody acts.
+	for p := range op.PartitionID(s.group.Partitions) {
+		for seq := replays.NextHeld(id, p, 1); seq != 0 && hasRoom(); seq = replays.NextHeld(id, p, seq+1) {
+			seen++
+			add(p, seq, wire.JobHeld.String())
+		}
+	}
+	for p := range op.PartitionID(s.group.Partitions) {
+		for d, ok := s.view.NextDelivery(id, p, 0); ok && hasRoom(); d, ok = s.view.NextDelivery(id, p, d.Sequence) {
+			seen++
+			if replays.NextHeld(id, p, d.Sequence) != d.Sequence {
+				job, _ := s.view.Job(id, p, d.Sequence, now)
+				add(p, d.Sequence, job.Reported().String())
+			}
+		}
+	}
+	s.view.Work().Visit(int(s.group.Partitions) + seen)
+	return all
+}
+
+// sizeInProgress returns about how much memory p takes in an answer.
+func sizeInProgress(p *api.InProgress) int {
+	if p == nil {
+		return 0
+	}
+	return len(p.Jobs) * 64
+}
+
+// whyNoneStarts says that max_started is reached, and what frees it.
+func (s *sharedStall) whyNoneStarts() string {
+	count := s.view.Limits(s.group.ID, s.source.LogTime()).InProgress
+	why := s.limits(op.SettingMaxStarted) + " is reached, with " + counted(uint64(count), "job") + " in progress"
+	if held := s.view.Replays().HeldJobs(s.group.ID); held > 0 {
+		return why + "; a held workflow counts too, until you fix its code or cancel it"
+	}
+	return why + "; a job counts until it has ended, also while it is suspended or waits for a retry"
+}
+
+// startedNote mentions max_started beside another reason, or returns "".
+func (s *sharedStall) startedNote(hold Hold) string {
+	if p := s.x.InProgress; p == nil || p.Count < p.Limit || s.counts.Ready == 0 || hold == holdStartedLimit {
+		return ""
+	}
+	return "; also, no new job starts, because " + s.whyNoneStarts()
+}
+
+// exemptWarning says that max_started leaves out some workflows of a group, or
+// returns "". group is 0 for a topic's default group.
+func (i *Inspector) exemptWarning(topic op.TopicID, group op.GroupID) string {
+	if t, _ := i.view.Topic(topic); group == 0 {
+		g, _ := i.view.DefaultGroup(t.Name)
+		group = g.ID
+	}
+	if i.view.Limits(group, i.source.LogTime()).Exempt == 0 {
+		return ""
+	}
+	return "max_started does not count some older workflows, because they have children in a queue with max_started; " +
+		"new workflows cannot have such children, so move the children to a queue without max_started"
+}
