@@ -110,6 +110,18 @@ func (g *queueGroup) runningLimit(r runningJobs, key string) op.Setting {
 	return 0
 }
 
+// isAtMaxStarted reports whether max_started forbids a first delivery.
+func (g *queueGroup) isAtMaxStarted() bool {
+	most, started := g.setting(op.SettingMaxStarted), int64(0)
+	if most == 0 {
+		return false
+	}
+	for _, m := range g.models {
+		started += m.unacked()
+	}
+	return started >= most
+}
+
 // rateLimit returns the setting that forbids a start at a log time, or 0.
 func (g *queueGroup) rateLimit(s jobStart, at op.LogMillis) op.Setting {
 	switch cost := s.model.message(s.i).cost(); {
@@ -134,12 +146,12 @@ func (m *jobModel) startable(now, downtime op.LogMillis) []jobStart {
 	if g.isPaused() || !g.starts.mustAllow(g.groupRate(""), "", max(ofGroup, 1), early) {
 		return nil
 	}
-	running, limited := g.running(), map[string]bool{}
+	running, limited, isFull := g.running(), map[string]bool{}, g.isAtMaxStarted()
 	return slices.DeleteFunc(m.available(now, downtime), func(s jobStart) bool {
 		if _, known := limited[s.key()]; !known {
 			limited[s.key()] = g.runningLimit(running, s.key()) != 0 || !g.keyStarts.mustAllow(g.keyRate(s.key()), s.key(), max(ofKey[s.key()], 1), early)
 		}
-		return limited[s.key()] || g.pausedKeys[s.key()]
+		return limited[s.key()] || g.pausedKeys[s.key()] || isFull && m.jobs[s.i].state == jobFresh
 	})
 }
 
@@ -207,6 +219,9 @@ func (g *queueGroup) checkLimits(s jobStart, now op.LogMillis) {
 	}
 	if g.pausedKeys[s.key()] {
 		s.model.fail(PropertyPaused, s.i, "it starts while its key %q is paused", s.key())
+	}
+	if s.model.jobs[s.i].state == jobFresh && g.isAtMaxStarted() {
+		s.model.fail(PropertyLimits, s.i, "it has its first delivery beyond max_started=%d", g.setting(op.SettingMaxStarted))
 	}
 	if limit := cmp.Or(g.runningLimit(g.running(), s.key()), g.rateLimit(s, now)); limit != 0 {
 		s.model.fail(PropertyLimits, s.i, "it starts at %d with the key %q, beyond %v=%s", now, s.key(), limit, limit.Format(uint64(g.keySetting(s.key(), limit))))

@@ -618,14 +618,16 @@ func (m *jobModel) ifLags() waiver.Reason { return waiver.When(m.mayLag, "the in
 
 // takesNew reports whether max_unsettled lets a job have its first delivery.
 // No plan comes near its default.
-func (m *jobModel) takesNew() bool {
-	unacked := int64(0)
+func (m *jobModel) takesNew() bool { return m.unacked() < m.group.setting(op.SettingMaxUnsettled) }
+
+// unacked counts the jobs that were delivered and are not settled.
+func (m *jobModel) unacked() (n int64) {
 	for i := range m.jobs {
 		if s := m.jobs[i].state; s != jobFresh && s != jobSettled {
-			unacked++
+			n++
 		}
 	}
-	return unacked < m.group.setting(op.SettingMaxUnsettled)
+	return n
 }
 
 // This section has the rules of jobModel that only a log of format 4 has.

@@ -21,6 +21,7 @@ var dispatchKinds = []*Kind{
 			flag("fair", 0, "fair"),
 			{Name: "running", Unit: Count, Max: 1 << 16, What: "max_running"},
 			{Name: "running_per_key", Unit: Count, Max: 1 << 16, What: "max_running_per_key"},
+			{Name: "started", Unit: Count, Max: 1 << 16, What: "max_started"},
 			{Name: "rate", Unit: Count, Max: 1_000_000, What: "max_rate, in starts a period"},
 			{Name: "rate_per_key", Unit: Count, Max: 1_000_000, What: "max_rate_per_key, in starts a period"},
 			{Name: "period", Unit: Time, Min: second, Max: hour, Default: 60 * second, What: "of these rates"},

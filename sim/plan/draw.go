@@ -30,7 +30,7 @@ func drawSingle(seed uint64) *Plan {
 func complete(p *Plan) *Plan {
 	parts := []func(*Plan) *Plan{
 		addQueues, addSchedules, addWorkflows, pinTo(6, 100), addHistory, addRestores, addHealing, addErasure, pinTo(7, 50), addCosts, pinTo(8, 50),
-		pinTo(9, 50), pinTo(10, 50),
+		pinTo(9, 50), pinTo(10, 50), addMaxStarted,
 	}
 	for _, add := range parts {
 		p = add(p)

@@ -22,7 +22,8 @@ var (
 var machineKinds = []*Kind{{Name: "act", About: Load,
 	What: "With the knob machine, a client, an operator or the leader acts. The event's seed chooses the job and the details.",
 	Args: []Param{
-		{Name: "do", Unit: Word, Words: slices.Concat(actions, costActions), What: "the action; await skips to the next deadline, and bury makes dead letters"},
+		{Name: "do", Unit: Word, Words: slices.Concat(actions, costActions, []string{"max_started"}),
+			What: "the action; await skips to the next deadline, and bury makes dead letters"},
 		{Name: "rival", Unit: Word, Words: slices.Concat(rivalActions, costActions), Default: none,
 			What: "an action that is committed after this one was planned, and before it"},
 	}}}
@@ -72,7 +73,7 @@ func DrawMachine(seed uint64) *Plan {
 		g.add(r, p.End, "act", args...)
 	}
 	p.End += clock.Second
-	return addCostActions(p)
+	return addMaxStartedActions(addCostActions(p))
 }
 
 // drawWeights leaves many actions out and makes a few frequent. With an even

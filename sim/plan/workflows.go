@@ -53,6 +53,9 @@ var workflowKinds = []*Kind{
 			{Name: "do", Unit: Word, Words: workflowChanges, What: "what happens"},
 			{Name: "n", Unit: Count, Min: 1, Max: 1000, Default: 1, What: "how often"},
 			{Name: "gap", Unit: Time, Max: minute, What: "between two changes"}}},
+	{Name: "limit_workflows", About: Operator,
+		What: "A queue of workflows gets max_started, or loses it. The limit outlasts the fault phase.",
+		Args: []Param{workflowQueue, {Name: "started", Unit: Count, Max: 1 << 16, What: "max_started; 0: no limit"}}},
 	{Name: "entity_client", About: Load,
 		What: "A workflow_worker starts for two more queues, and publishes named workflows with signals and hooks. An operator cancels and retries them.",
 		Args: slices.Concat(workerArgs, []Param{

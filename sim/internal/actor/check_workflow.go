@@ -40,6 +40,8 @@ type workflowWatch struct {
 	signalled map[string]bool                 // the values of all accepted signals
 	saved     [][]byte                        // the last values of steps
 
+	started map[string]startedLimit // by queue
+
 	streams     streamModel
 	expected    expectedChange
 	asked       map[askedChange]bool
@@ -91,6 +93,7 @@ type workflowJob struct {
 	jobRestarts
 	jobReplay
 	jobStream
+	jobLimit
 }
 
 type workflowStep struct {
@@ -162,6 +165,7 @@ func newWorkflowWatch(w *Actors) workflowWatch {
 		w: w, jobs: map[op.Origin]*workflowJob{}, runs: map[uint64]*workflowJob{}, signalled: map[string]bool{}, streams: newStreamModel(w.Plan),
 		asked: map[askedChange]bool{}, sentSignals: map[string]*api.Signal{}, signalIDs: map[uint64]string{},
 		versions: map[op.ReceiveID]string{}, resetIDs: map[op.Origin][]droppedSignal{}, limits: limitsOf(w.Plan), retries: map[op.Origin]joboption.Retries{},
+		started: map[string]startedLimit{},
 	}
 }
 
@@ -194,6 +198,9 @@ func (w *Actors) FollowWorkflows(v machine.View, o *op.Op, res *machine.Result, 
 		c, res = publishedSignal(v, o, *res)
 	}
 	w.refusals.follow(v, o, &c, res)
+	if j := m.jobs[c.Job]; j != nil && c.Action == op.WorkflowSpawn {
+		m.checkChildLimit(v, j, o, res)
+	}
 	if res.Code == wire.CodeOK {
 		m.follow(v, o, &c, res)
 	} else if j := m.jobs[c.Job]; j != nil {
@@ -206,6 +213,7 @@ func (w *Actors) FollowWorkflows(v machine.View, o *op.Op, res *machine.Result, 
 	if g, _ := v.Group(o.Group); w.IsPlanned(g.Topic) || w.IsPlanned(o.Topic) { // most ops; they change no workflow
 		return
 	}
+	m.followLimits(v, o)
 	for _, j := range m.open {
 		m.observeEnd(v, j, o, res, c.Action == op.WorkflowSweep)
 	}
@@ -213,6 +221,7 @@ func (w *Actors) FollowWorkflows(v machine.View, o *op.Op, res *machine.Result, 
 	for _, j := range m.open {
 		m.checkOpen(v, j)
 		m.checkUncancelled(v, j, o, res)
+		m.checkExemption(v, j)
 	}
 	if j := m.jobs[cmp.Or(c.Job, o.Origin, jobNamedBy(o))]; j != nil && j.canGoOn() && !j.isRestarting {
 		j.ops++
@@ -240,6 +249,7 @@ func (m *workflowWatch) job(v machine.View, at op.Origin) *workflowJob {
 		// It may have failed before its first signal or step.
 		d, _ := v.Delivery(at.Group, at.Partition, at.Sequence)
 		m.jobs[at] = &workflowJob{queue: t.Name, ids: map[op.Origin]wire.JobID{at: m.idOf(v, at)}, first: at, at: at, failures: int(d.Charges)}
+		m.jobs[at].seenAt = m.w.lastEntry
 		m.open = append(m.open, m.jobs[at])
 	}
 	return m.jobs[at]
@@ -670,7 +680,7 @@ func (w *Actors) ReadyWorkflows(now op.LogMillis) (jobs []op.Origin) {
 		if j.end != wire.JobAny || j.newerSince != 0 && w.hasOlderWorker || j.checkedSince != 0 || j.holds > 0 || w.workflows.lost != "" {
 			continue
 		}
-		if j.due <= now && (j.state == wire.JobReady || j.due != 0 && j.state != wire.JobRunning) {
+		if j.due <= now && !w.workflows.awaitsRoom(j) && (j.state == wire.JobReady || j.due != 0 && j.state != wire.JobRunning) {
 			jobs = append(jobs, j.at)
 		}
 	}

@@ -50,6 +50,7 @@ var Injectors = map[string]func(*Actors, *plan.Event){
 	"entity_client":    func(w *Actors, e *plan.Event) { w.startClient(e, newEntityClient) },
 	"quota":            func(w *Actors, e *plan.Event) { w.quotas.set(e.Word("covers"), e.Int("bytes")) },
 	"workflows":        func(w *Actors, e *plan.Event) { w.workflowOperator.begin(e) },
+	"limit_workflows":  func(w *Actors, e *plan.Event) { w.workflowOperator.limit(e) },
 	"change_workflows": func(w *Actors, e *plan.Event) { w.workflowOperator.begin(e) },
 
 	"redrive":       beginJob,

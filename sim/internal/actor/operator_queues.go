@@ -269,7 +269,7 @@ var jobSettingArgs = map[string]op.Setting{
 	"retry_keeps_name": op.SettingRetryKeepsName, "replace_keeps_due": op.SettingReplaceKeepsDue,
 	"dead_on_receive": op.SettingDeadLetterOnReceive, "keep_finished": op.SettingKeepFinished,
 	"fails_together": op.SettingKeyRunFailsTogether, "history": op.SettingHistory, "burst_per_key": op.SettingMaxBurstPerKey,
-	"fair_by_cost": op.SettingFairByCost,
+	"fair_by_cost": op.SettingFairByCost, "started": op.SettingMaxStarted,
 }
 
 // groupInBroker returns the name that an event's shared group has inside the

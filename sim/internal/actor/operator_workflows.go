@@ -83,6 +83,18 @@ func (k *workflowOperator) begin(e *plan.Event) {
 	k.send()
 }
 
+// limit sets or removes the max_started of a queue. The limit outlasts the
+// fault phase, so a deadlock would keep the workflows from finishing.
+func (k *workflowOperator) limit(e *plan.Event) {
+	k.start(prng.New(e.Seed))
+	k.makes = workflowQueues[:2]
+	if k.w.Leader().BinaryVersion() >= feature.MaxStarted {
+		changes := op.Overrides("").With(op.SettingMaxStarted, uint64(e.Int("started")))
+		k.add(inspect.Query{Kind: inspect.QuerySet, Topic: workflowQueues[e.Int("queue")], Changes: changes})
+		k.send()
+	}
+}
+
 func (k *workflowOperator) start(r *prng.Rand) {
 	if k.rand == nil {
 		k.rand = r.Fork("operator")

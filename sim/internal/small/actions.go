@@ -108,6 +108,10 @@ func (l *Leader) act(do string) {
 		l.setRate(g)
 	case "fair_by_cost":
 		l.setFairByCost(g)
+	case "max_started":
+		if l.has(feature.MaxStarted) {
+			l.apply(op.NewSet(g.Topic, 0, op.Overrides("").With(op.SettingMaxStarted, oneOf[uint64](r, 0, 1, 2, 2, 5))))
+		}
 	case "limit_key":
 		l.limitKey(g)
 	case "clear_debt":

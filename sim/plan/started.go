@@ -1,0 +1,57 @@
+package plan
+
+import (
+	"slices"
+
+	"github.com/mortarmq/mortarmq/clock"
+	"github.com/mortarmq/mortarmq/sim/prng"
+)
+
+// startedPermille of the plans have max_started. It makes the broker reject
+// many children, so most plans do without it.
+const startedPermille = 300
+
+// addMaxStarted gives max_started to the busy queue and to the queues of
+// workflows of a complete plan. Most workflows get it while they run. It has
+// randomness of its own.
+func addMaxStarted(p *Plan) *Plan {
+	r := prng.New(p.Seed).Fork("max_started")
+	isPinned := p.Knob("format_version") != 0 || slices.Contains(p.Shape(), "upgrade")
+	if p.staysPinned() || !r.Bool(startedPermille) {
+		return p
+	}
+	g := generator{plan: p, kinds: kinds}
+	for _, e := range slices.Clone(p.Events) {
+		limit := num("started", pick(r, 1, 2, 2, 5))
+		switch {
+		case e.Kind.Name == "queue" && e.Int("queue") == busyQueueNumber && !isPinned:
+			g.add(r, early(r), "set_jobs", num("queue", busyQueueNumber), limit)
+			g.add(r, g.anytime(r), "set_jobs", num("queue", busyQueueNumber), num("group", pick(r, -1, 0)), num("started", pick(r, 0, 3, 8)))
+		case e.Kind.Name == "workflows" && r.Bool(600):
+			at, queue := min(e.At+clock.Duration(pick(r, 0, 30, 300, 1500)*millisecond), p.End-1), num("queue", r.Intn(2))
+			g.add(r, at, "limit_workflows", queue, limit)
+			if r.Bool(300) {
+				g.add(r, g.anytime(r), "limit_workflows", queue, num("started", 0))
+			}
+		}
+	}
+	p.sort()
+	return p
+}
+
+// addMaxStartedActions is addMaxStarted for a plan of the small simulator.
+func addMaxStartedActions(p *Plan) *Plan {
+	r := prng.New(p.Seed).Fork("max_started")
+	if !r.Bool(startedPermille) {
+		return p
+	}
+	g, others, permille := generator{plan: p, kinds: kinds}, p.Events, int(pick(r, 10, 40))
+	p.Events = nil
+	for _, e := range others {
+		p.Events = append(p.Events, e)
+		if r.Bool(permille) {
+			g.add(r, e.At, "act", word("do", machineKinds[0].param("do").Words, "max_started"))
+		}
+	}
+	return p
+}
