@@ -151,6 +151,29 @@ func TestResultTooLargeForFormat6(t *testing.T) {
 	}
 }
 
+// Goal: below format 11, max_started is reported and left out, and all else
+// works. A wrong value is still an error.
+func TestMaxStartedInFormat10(t *testing.T) {
+	c := brokertest.Start(t, "format_version=10").Client()
+	opt := task.AppOptions{History: time.Hour, Queues: map[string]client.Settings{"default": {"max_started": "2", "max_running": "3"}}}
+	for _, use := range []func(*task.App){
+		func(app *task.App) { work(t, app)() },
+		func(app *task.App) { wantText(t, app.Sync(t.Context(), task.SyncOptions{}), "<nil>") },
+	} {
+		app, log := newApp(c, opt)
+		use(app)
+		wantText(t, log, "max_started is not in force")
+	}
+	for _, s := range must(c.Queue(t.Context(), "default")).Settings {
+		if (s.Name == "max_running" || s.Name == "history_ms") && s.Value == 0 {
+			t.Errorf("%s is not set", s.Name)
+		}
+	}
+
+	app, _ := newApp(c, task.AppOptions{Queues: map[string]client.Settings{"default": {"max_started": "many"}}})
+	wantText(t, app.Sync(t.Context(), task.SyncOptions{}), "many")
+}
+
 // Goal: PurgeDead does not report success for dead jobs that are elsewhere.
 func TestPurgeDeadWithDeadLetterTopic(t *testing.T) {
 	c := brokertest.Start(t).Client()

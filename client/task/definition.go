@@ -51,9 +51,11 @@ func (t *definition) publishVia(ctx context.Context, app *App, args pointer, opt
 	queue := cmp.Or(opt.Queue, t.opt.Queue)
 	publish := via(destination{name: queue})
 	if opt.Outbox != nil {
-		// An older broker would refuse the row for AppOptions.History, so that
-		// is left to the queue's first worker.
-		publish = opt.Outbox.publisher(t.strictness(app), queue, app.queueSpec(app.opt.Queues[queue]))
+		// An older broker would refuse the row for AppOptions.History or
+		// max_started, so those are left to the queue's first worker.
+		spec := app.queueSpec(app.opt.Queues[queue])
+		delete(spec.Settings, startedSetting)
+		publish = opt.Outbox.publisher(t.strictness(app), queue, spec)
 	}
 	stored, err := app.wrapPublish(queue, publish)(ctx, m)
 	if err != nil {

@@ -157,11 +157,21 @@ func (a *App) settings(of destination) client.Settings {
 	return settings
 }
 
-// sendSettings calls send, and calls it again without the history if the broker
-// is too old for that. A history is not worth a job.
+// sendSettings calls send, and calls it again without max_started or the
+// history if the broker is too old for them. Neither is worth a job.
 func (a *App) sendSettings(queue string, settings map[string]string, send func() error) error {
 	err := send()
 	refusal, _ := errors.AsType[*client.Error](err)
+	if _, isDeclared := settings[startedSetting]; isDeclared && refusal != nil && lacksMaxStarted(refusal) {
+		if a.warned.add(queue, startedSetting) {
+			a.log().Warn("max_started is not in force, because it needs a broker with format version 11: upgrade it, and then sync", "queue", queue)
+		}
+		delete(settings, startedSetting)
+		if len(settings) == 0 {
+			return nil
+		}
+		return a.sendSettings(queue, settings, send)
+	}
 	isValid := a.opt.History > 0 && a.opt.History <= client.MaxDelay && a.opt.Queues[queue][historySetting] == ""
 	if refusal == nil || !isValid || !strings.Contains(refusal.Message, historySetting) {
 		return err
@@ -174,6 +184,14 @@ func (a *App) sendSettings(queue string, settings map[string]string, send func()
 		return nil
 	}
 	return send()
+}
+
+const startedSetting = "max_started"
+
+// lacksMaxStarted reports whether a refusal says that the broker or its format
+// is too old for that setting, and not that the value is wrong.
+func lacksMaxStarted(refusal *client.Error) bool {
+	return strings.Contains(refusal.Message, `"max_started" is no setting`) || strings.Contains(refusal.Message, "max_started needs format version")
 }
 
 // queueSpec returns what a new queue gets. By default it retries for about a

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strconv"
 	"sync"
 	"time"
 
@@ -28,6 +29,9 @@ const (
 	never = testTime(math.MaxInt64)
 	// testRepeatsMax ends the test of a job that restarts or retries for ever.
 	testRepeatsMax = 1000
+
+	textChildLimited = "mortarmq: a child cannot go to the queue %q, which has max_started, while its parent or another ancestor counts towards " +
+		"max_started of %q: use a queue without max_started for the child, or publish the job in a step"
 )
 
 // later stays below never, however long a workflow lives.
@@ -38,6 +42,11 @@ type testWorld struct {
 	app   *App
 	jobs  []*testJob
 	hooks []*testJob // a part of jobs
+}
+
+func (w *testWorld) hasMaxStarted(queue string) bool {
+	limit, _ := strconv.Atoi(w.app.opt.Queues[queue][startedSetting])
+	return limit > 0
 }
 
 // finish runs each job as far as it can go, and returns the errors of hooks.
@@ -59,7 +68,8 @@ type testJob struct {
 	id, queue string
 	message   client.Message
 	depth     int
-	isInHook  bool // it is a hook or below one, and so starts none
+	limitedIn string // the queue with max_started of the nearest ancestor that has one
+	isInHook  bool   // it is a hook or below one, and so starts none
 
 	now    testTime
 	run    *run   // the last one
@@ -267,6 +277,9 @@ func (j *testJob) change(ctx context.Context, req request) workflow.Outcome {
 	if err := j.check(&req); err != nil {
 		return workflow.Outcome{Err: j.run.endWith(client.Reject(err))}
 	}
+	if above := j.limitedQueue(); above != "" && len(req.Children) > 0 && j.world.hasMaxStarted(req.Queue) {
+		return workflow.Outcome{Err: fmt.Errorf(textChildLimited, req.Queue, above)}
+	}
 	if req.Facts != nil {
 		defer func() { j.step(req.Name).Facts = req.Facts }()
 	}
@@ -331,6 +344,15 @@ func (j *testJob) check(req *request) error {
 	return j.run.tell(stepPlace(req.Name), problem)
 }
 
+// limitedQueue returns a queue whose max_started counts the job or one of its
+// ancestors, or "".
+func (j *testJob) limitedQueue() string {
+	if j.world.hasMaxStarted(j.queue) {
+		return j.queue
+	}
+	return j.limitedIn
+}
+
 func (j *testJob) step(name string) *api.Step {
 	for i := range j.saved.Items {
 		if j.saved.Items[i].Name == name {
@@ -367,7 +389,7 @@ func (j *testJob) spawn(req *request) {
 	for _, m := range req.Children {
 		set = append(set, &testJob{
 			world: j.world, id: fmt.Sprintf("%s/%s/%d", keyPrefix(j.id, j.saved.Restarts), req.Name, len(set)), queue: req.Queue, message: m,
-			depth: j.depth + 1, isInHook: j.isInHook, now: later(j.now, max(m.Delay, time.Until(m.At))),
+			depth: j.depth + 1, limitedIn: j.limitedQueue(), isInHook: j.isInHook, now: later(j.now, max(m.Delay, time.Until(m.At))),
 		})
 	}
 	j.sets[req.Name] = set

@@ -185,6 +185,50 @@ a child cannot go to a queue with order=key:
     - publish: order
     - {expect: dead, error: order=key}
 
+max_started counts a workflow that waits for its children:
+  needs: [scheduling]
+  queues: {main: {max_started: 1}}
+  tasks:
+    part: {queue: parts}
+    order:
+      do:
+        - {step: begin, do: [effect: begin $n]}
+        - {call: one, task: part}
+        - {wait: pause, duration: 50ms}
+        - effect: end $n
+  events:
+    - {publish: order, args: {n: 1}}
+    - {publish: order, args: {n: 2}}
+    - expect: done
+    - effects: [begin 1, end 1, begin 2, end 2]
+    - settings: {max_started: 1}
+
+children may go to a queue with max_started:
+  queues: {parts: {max_started: 1}}
+  tasks:
+    part: {queue: parts, do: [{wait: pause, duration: 10ms}, value: $n]}
+    order: {do: [{map: all, task: part, items: [1, 2, 3]}]}
+  events:
+    - publish: order
+    - {expect: done, result: [1, 2, 3]}
+
+a job that counts towards max_started cannot have a descendant under such a limit:
+  queues:
+    main: {max_started: 5, delivery_max_attempts: 1}
+    unlimited: {delivery_max_attempts: 1}
+    limited: {max_started: 5}
+  tasks:
+    sibling: {}
+    parent: {do: [{call: down, task: sibling}]}
+    leaf: {queue: limited}
+    branch: {queue: unlimited, do: [{call: down, task: leaf}]}
+    grandparent: {do: [{call: down, task: branch}]}
+  events:
+    - publish: parent
+    - {expect: dead, error: which has max_started}
+    - publish: grandparent
+    - {expect: dead, error: which has max_started}
+
 a child may have 16 ancestors:
   tasks:
     deep: {do: [{step: count, do: [effect: level]}, {call: down, task: deep}]}

@@ -81,6 +81,32 @@ def test_a_rolling_deploy_makes_no_dead_letter() -> None:
     assert new.client.queue("default").info().dead_letters == 0
 
 
+@pytest.mark.parametrize("first", ["publish", "sync", "work"])
+def test_max_started_in_format_10(caplog: pytest.LogCaptureFixture, first: str) -> None:
+    """Goal: the limit is reported and left out, and all else works."""
+    with Broker("--format-version", "10") as broker:
+        app = App(broker.url, history="1d")
+        app.queue("default", max_started=2, max_running=3)
+        task = app.task(add)
+        with app.client:
+            if first == "publish":
+                task.publish(1)
+            elif first == "sync":
+                assert "max_started" not in str(app.sync())
+            with app.worker():
+                assert task.publish(1).result() == 2
+            settings = app.get_queue("default").info().settings
+    assert settings["max_running"] == 3 and settings["history_ms"]
+    until(lambda: "max_started is left out" in caplog.text)
+
+
+def test_a_wrong_max_started_is_an_error() -> None:
+    app = App()
+    app.queue("default", max_started="many")
+    with pytest.raises(mortarmq.InvalidError, match="many"):
+        app.sync()
+
+
 def test_a_worker_adds_and_only_sync_overwrites(caplog: pytest.LogCaptureFixture) -> None:
     app = App()
     app.queue("default", max_running=5, max_rate="6000/m", fair=True, delivery_lease_ms="1m")

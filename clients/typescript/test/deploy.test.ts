@@ -137,6 +137,29 @@ describe("deploys", { concurrency: 3 }, () => {
     }
   });
 
+  test("format 10 has no max_started, which is reported and left out", async (t) => {
+    const old = await startBroker({ args: ["--format-version", "10"] });
+    t.after(old.stop);
+    for (const first of ["publish", "sync", "work"]) {
+      const lines: string[] = [];
+      const logger = { warn: (line: string) => lines.push(line) };
+      const app = new App({ url: old.url, history: "1d", logger });
+      app.queue(first, { max_started: 2, max_running: 3 });
+      const task = app.task("one", { queue: first }, () => 1);
+      if (first === "publish") await task.publish();
+      if (first === "sync") assert.doesNotMatch(String(await app.sync()), /max_started/);
+      const worker = app.work({ [first]: 1 }, { signals: false });
+      try {
+        assert.equal(await (await task.publish()).result(), 1);
+      } finally {
+        await worker.close();
+      }
+      assert.match(lines.join("\n"), /max_started: .*format version 11/);
+      const { settings } = await app.getQueue(first).info();
+      assert.deepEqual([settings.max_running, settings.history_ms], [3, 86_400_000]);
+    }
+  });
+
   test("a broker without places runs no checked job, and keeps a status", async (t) => {
     const old = await startBroker({ args: ["--format-version", "7"] });
     const lines: string[] = [];

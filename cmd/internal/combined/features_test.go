@@ -47,7 +47,7 @@ var taskDimensions = []dimension{
 		"publish.unique publish.if_running=join publish.signal", "publish.unique publish.if_running=cancel",
 	},
 	{
-		"queue.order=key", "queue.max_running=8", "queue.max_running_per_key=1 queue.fair=1",
+		"queue.order=key", "queue.max_running=8", "queue.max_started=8", "queue.max_running_per_key=1 queue.fair=1",
 		"queue.max_rate=50/s queue.max_burst=20 queue.max_rate_per_key=20/s queue.max_burst_per_key=3",
 	},
 	{"step.attempts=2 step.backoff=100ms step.backoff_max=200ms", "step.at_most_once"},

@@ -670,11 +670,37 @@ func (j *judge) checkLimits(b *job) {
 		if limit, isSet := settings["max_running"].(float64); isSet && inQueue >= int(limit) {
 			j.accuse(b, "it starts in line %d, while %d jobs of its queue are running", start.line, inQueue)
 		}
+		if limit, isSet := settings["max_started"].(float64); isSet && j.othersInProgress(b, start.line) >= int(limit) {
+			j.accuse(b, "it starts in line %d, while max_started other jobs of its queue are in progress", start.line)
+		}
 		asked := j.diary.where(func(e event) bool { return e.What == "publish" && e.Label == b.Label })
 		if delay := duration(b.task.Publish["delay"]); len(asked) > 0 && start.Ms < asked[0].Ms+delay.Milliseconds()-10 {
 			j.accuse(b, "it starts before its delay is over")
 		}
 	}
+}
+
+// othersInProgress counts the other jobs of a queue that have certainly started
+// before a line of the diary, and are certainly not settled at that line.
+func (j *judge) othersInProgress(b *job, line int) (n int) {
+	// Both let a job that has been in progress wait like a new one.
+	if j.disturbance.name == "retry" || j.disturbance.losesData {
+		return 0
+	}
+	for _, other := range j.jobs {
+		runs := slices.DeleteFunc(slices.Clone(other.runs), j.isVoid)
+		if other == b || len(runs) == 0 || other.task.queue() != b.task.queue() {
+			continue
+		}
+		lastStart, last := runs[len(runs)-1].span()
+		if other.task.op("main").Options["timeout"] != nil { // its function may outlive the job
+			last = lastStart
+		}
+		if runs[0].diary[0].line < line && line < last {
+			n++
+		}
+	}
+	return n
 }
 
 // checkStream compares the stream of a done job with the functions that have

@@ -176,6 +176,9 @@ class Registry:
             return self.declared_topic(name)
         queue = DeclaredQueue(self.client, name, self.names)
         queue.settings = self.settings.get(name, {})
+        if "max_started" in queue.settings:
+            limit = IfSupported(queue.spec()["settings"]["max_started"])
+            queue.settings = queue.settings | {"max_started": limit}
         # How long another program's arguments are kept is for that program to say.
         if self.history and name not in self._foreign_queues():
             queue.settings = {"history_ms": self.history} | queue.settings

@@ -205,6 +205,9 @@ export class Sync {
     }
     if (Object.keys(changes).length > 0) {
       queue = await this.#call<WireSettings>("PATCH", "", "settings", { settings: changes });
+      // An older format has no max_started, so the transport has left it out with a warning.
+      const isLimited = queue.settings.some(({ name, value }) => name === "max_started" && value);
+      if (!isLimited && Number(changes.max_started) > 0) delete changes.max_started;
     }
     if (this.#overwrite) {
       for (const [name, value] of Object.entries(changes)) this.#say(`set ${name}=${value}`);

@@ -725,10 +725,11 @@ export class Registry {
         checkOutbox(outbox, strictness);
         this.standIn.publish(call, json);
       } else {
-        // A broker without history would refuse the row. A worker adds that setting later.
+        // An older broker would refuse the row for these settings. A worker adds them later.
         const newQueue = queueSpec(this.#queues.get(queue), {
           history_ms: undefined,
           history_steps: undefined,
+          max_started: undefined,
         });
         await insertJob(outbox, strictness, queue, item, newQueue);
       }

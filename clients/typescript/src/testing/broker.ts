@@ -574,6 +574,20 @@ export class MemoryBroker {
     entry.hook.isInHook = true;
   }
 
+  /** Rejects a child that an ancestor could keep from starting, as a broker does. */
+  #checkMaxStarted(job: RecordedJob, queue: string): void {
+    const isLimited = (name: string) => Number(this.declared(name)?.settings.max_started) > 0;
+    if (!isLimited(queue)) return;
+    if (isLimited(job.queue) && job.state !== "done" && job.state !== "cancelled") {
+      throw invalid(
+        `a child cannot go to the queue ${queue}, which has max_started, while its parent or ` +
+          `another ancestor counts towards max_started of ${job.queue}: use a queue without ` +
+          "max_started for the child, or publish the job in a step",
+      );
+    }
+    if (job.parent) this.#checkMaxStarted(this.current(job.parent.job).job, queue);
+  }
+
   protected workflowOf(entry: Entry): MemoryStore {
     entry.workflow ??= new MemoryStore({
       depth: () => entry.depth,
@@ -581,6 +595,7 @@ export class MemoryBroker {
       tick: () => ++this.#ticks,
       maxAttempts: () => this.maxAttempts(entry.job),
       cancel: (id) => this.cancelTree(this.current(id), true),
+      checkChild: (queue) => this.#checkMaxStarted(this.current(entry.job.id).job, queue),
       adopt: (id, set, index, sharesStream) => {
         const child = this.#find(id);
         child.depth = entry.depth + 1;

@@ -31,6 +31,8 @@ export interface Surroundings {
   depth(): number;
   /** In milliseconds. It jumps when a wait is skipped. */
   now(): number;
+  /** Throws if max_started forbids a child of the job in this queue. */
+  checkChild(queue: string): void;
   adopt(child: string, set: string, index: number, sharesStream: boolean): void;
   outcomeOf(child: string): Outcome;
   cancel(child: string): void;
@@ -345,9 +347,10 @@ export class MemoryStore implements Store {
 
   async spawn(
     _receipt: string,
-    { name, children, mark, seal, facts, stream = false }: Spawn,
+    { name, queue, children, mark, seal, facts, stream = false }: Spawn,
   ): Promise<Answer> {
     if (this.#test.depth() === depthMax) throw beyondLimit(`${depthMax} levels of children`);
+    if (children.length > 0) this.#test.checkChild(queue);
     const set = this.#keep({ name, kind: "set", state: "spawning", jobs: [], facts });
     const jobs = set.jobs!;
     for (const { record } of children) {

@@ -244,12 +244,22 @@ export class Transport {
     }
   }
 
-  /** Sends a body that may have an app's settings. A broker without history gets all others. */
+  /** Sends a body that may have an app's settings. A broker that lacks a history or max_started gets all others. */
   async declare<T>(method: string, path: string, call: Call & { body?: object }): Promise<T> {
     try {
       return await this.call(method, path, call);
     } catch (error) {
       const all = (call.body as { settings?: Record<string, unknown> } | undefined)?.settings ?? {};
+      const lacksLimit = /"max_started" is no setting|max_started needs format version/;
+      if (all.max_started !== undefined && lacksLimit.test(String(error))) {
+        this.strictness.warn({
+          place: "max_started",
+          problem: "it is not in force",
+          cure: "it needs a broker with format version 11, so upgrade that, and then sync",
+        });
+        const body = { ...(call.body as object), settings: { ...all, max_started: undefined } };
+        return this.declare(method, path, { ...call, body });
+      }
       const lacks = (name: string) =>
         all[name] !== undefined &&
         (needsNewerBroker(error) || String(error).includes(`"${name}" is no setting`));
@@ -269,7 +279,7 @@ export class Transport {
         problem: "this broker keeps no history",
         cure: `it ${needsFormat7}`,
       });
-      return this.call(method, path, { ...call, body: { ...(call.body as object), settings } });
+      return this.declare(method, path, { ...call, body: { ...(call.body as object), settings } });
     }
   }
 

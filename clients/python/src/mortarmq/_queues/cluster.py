@@ -31,6 +31,11 @@ T = TypeVar("T")
 
 _FORMAT_OF_LARGE_VALUES = 9
 _ADVICE_SECONDS = 2
+_NEEDED_FORMATS = {
+    "history_ms": NEEDS_FORMAT_7,
+    "history_steps": NEEDS_FORMAT_8,
+    "max_started": "needs a broker with format version 11: upgrade it, and then sync",
+}
 
 
 class Cluster(Backend):
@@ -113,10 +118,12 @@ class Cluster(Backend):
     def _without_refused(self, body: JSON, error: MortarMQError) -> JSON | None:
         """Return the body without the optional setting that the broker has refused, if any."""
         for name, value in body.get("settings", {}).items():
-            if isinstance(value, IfSupported) and name in error.message:
+            # Other errors name the setting too: a wrong value, or a list of all settings.
+            refusals = f'"{name}" is no setting', f"{name} needs format version"
+            if isinstance(value, IfSupported) and any(text in error.message for text in refusals):
                 if name not in self._unsupported:
                     self._unsupported.add(name)
-                    needs = NEEDS_FORMAT_8 if name == "history_steps" else NEEDS_FORMAT_7
+                    needs = _NEEDED_FORMATS[name]
                     note(logging.WARNING, "%s is left out, because it %s", name, needs)
                 return body | {"settings": {n: v for n, v in body["settings"].items() if n != name}}
         return None

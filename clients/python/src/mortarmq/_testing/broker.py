@@ -19,7 +19,7 @@ from .._strict import Strictness
 from .._transport.events import EventSource
 from .._values import EVENT_ID_HEADER, JSON, read_bytes, read_headers, to_json
 from .cron import find_cron_mistake
-from .job import Clock, FakeJob
+from .job import Clock, FakeJob, RecordedJob
 from .queue import FakeQueue
 from .schedules import FakeSchedules
 from .steps import refused_retry
@@ -363,10 +363,25 @@ class FakeBroker(Backend, Clock):
         job.on_signal()
         return {"job": job.id, "deduplicated": not is_new}
 
+    def _check_max_started(self, parent: FakeJob, queue: str) -> None:
+        """Reject a child that an ancestor could keep from starting, as a broker does."""
+        above: RecordedJob | None = parent
+        while above and self._queue(queue).number("max_started"):
+            can_go_on = above.state not in ("done", "cancelled")
+            if can_go_on and self._queue(above.queue).number("max_started"):
+                raise InvalidError(
+                    f"a child cannot go to the queue {queue}, which has max_started, while its"
+                    f" parent or another ancestor counts towards max_started of {above.queue}: use"
+                    " a queue without max_started for the child, or publish the job in a step",
+                    status=400,
+                )
+            above = above.parent
+
     def _store_child(self, parent: FakeJob, spawn: JSON, line: JSON) -> FakeJob:
         queue, name = spawn["queue"], spawn["name"]
         if self._app.settings.get(queue, {}).get("order"):
             raise InvalidError(f"a child cannot go to {queue}, which has order=key", status=400)
+        self._check_max_started(parent, queue)
         child = self._new_job(queue, line)
         child.may_have_hooks = parent.may_have_hooks
         child.parent, child.clock = parent, parent.clock
