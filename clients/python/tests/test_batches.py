@@ -83,12 +83,10 @@ class TestWithBroker:
             seen.update(values)
             if any(n == 77 or (n % 50 == 7 and seen[n] < 10) for n in values):
                 raise OSError("the row does not fit")
-            failed = set()
             for event in events:
                 if event.value % 31 == 0 and seen[event.value] < 3:
                     event.fail(ValueError("not yet"))
-                    failed.add(event.key)
-                elif event.key not in failed:
+                elif not event.blocked:
                     stored[event.key].append(event.value)
 
         options = {"order": "key", "backoff": 0, "attempts": 12, "concurrency": concurrency}
@@ -150,6 +148,14 @@ class TestWithBroker:
             until(lambda: not store.lag())
         assert failed_calls <= 12
         assert caplog.text.count("a call with") <= 2
+        assert "So 97 more" in caplog.text and len(caplog.messages) <= failed_calls
+
+    @pytest.mark.parametrize(("slots", "warnings"), [(2, 1), (3, 0)])
+    def test_a_concurrency_above_that_of_the_worker(self, slots, warnings, caplog):
+        app, orders, store, _ = warehouse(count=1, concurrency=3)
+        orders.subscriber("audit", start="earliest", concurrency=9)(print)
+        drain(app, store, concurrency=slots)
+        assert caplog.text.count("raise the worker's concurrency") == warnings
 
     def test_a_timeout_splits_only_after_the_call_has_ended(self):
         running = []
@@ -387,6 +393,21 @@ def test_values_that_are_not_one_event_fail_before_the_call():
             app.client.queue("orders").publish(value, key="anna")
         t.drain(raise_errors=False)
         assert (calls, len(store.dead())) == ([[1], [6]], 4)
+
+
+def test_a_failure_blocks_only_later_events_in_whatever_order_they_fail():
+    blocked = []
+
+    def insert(values, events):
+        for index in (3, 1, 2) if len(events) == 4 else ():
+            events[index].fail(mortarmq.Reject("bad"))
+            blocked.append([event.value for event in events if event.blocked])
+
+    app, orders, _, _ = warehouse(insert, order="key")
+    with app.testing() as t:
+        orders.publish_many(Event(n, key="anna") for n in range(4))
+        t.drain(raise_errors=False)
+    assert blocked == [[], [2, 3], [2, 3]]
 
 
 def test_drain_raises_the_first_error_when_the_batch_has_ended():

@@ -182,6 +182,8 @@ class Run:
         match name:
             case "key" if self.event:
                 return self.event.key
+            case "blocked" if self.event:
+                return self.event.blocked
             case "event_id" if self.event:
                 return self.event.id
             case "failures" | "max_attempts" | "key" | "priority" | "event_id":

@@ -135,7 +135,7 @@ class TestWithBroker:
 
         ordered = shop(order="key")[0]
         for start in ordered.sync, ordered.work:
-            with pytest.raises(mortarmq.ConflictError, match="created with another order"):
+            with pytest.raises(mortarmq.ConflictError, match=r"another order.*Rename.*discard"):
                 start()
 
     def test_only_its_app_warns_of_a_dropped_subscriber(self, caplog):

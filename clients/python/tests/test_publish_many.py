@@ -98,6 +98,18 @@ def test_a_refusal_says_which_later_items_are_stored(mortarmq_broker, publish_ma
     assert isinstance(error.__cause__, mortarmq.InvalidError)
 
 
+def test_the_error_of_an_oversized_item_does_not_deny_the_stored_ones(mortarmq_broker):
+    with pytest.raises(PublishManyError, match=r"first 1 .*PAYLOAD: value .* \d+ bytes$"):
+        App().topic("texts", str).publish_many(["x", "x" * 17_000_000])
+
+
+@pytest.mark.parametrize("field", ["id", "key"])
+def test_zero_is_no_id_or_key(field):
+    app = App()
+    with app.testing(), pytest.raises(PublishManyError, match="not int"):
+        app.topic("texts", str).publish_many([Event("x", **{field: 0})])
+
+
 def test_a_lost_response_leaves_items_unknown(mortarmq_broker, publish_many, monkeypatch):
     async def lose(self, batch):
         raise mortarmq.UnavailableError("the outcome is unknown")

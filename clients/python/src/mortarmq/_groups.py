@@ -95,8 +95,9 @@ class DeclaredGroup:
     def check_order(self, group: JSON) -> None:
         if group.get("order") != self._spec["order"]:
             raise ConflictError(
-                f"subscriber {self.name} was created with another order, which cannot change:"
-                " give it a new name, or stop its workers and run:"
+                f"subscriber {self.name} was created with another order, which cannot change."
+                ' Give it a new name: see "Rename a subscriber" in docs/guide/consuming.md. Or stop'
+                " its workers, and discard its position and its unhandled events with:"
                 f" mortarmq groups delete {shell_word(self.name)}"
             )
 

@@ -164,7 +164,9 @@ class Topic(Generic[E]):
     def _describe_item(self, item: E | Event[E]) -> tuple[EventSender, str]:
         if not isinstance(item, Event):
             return self._sender({}), self._converter.dump(item).decode()
-        options = EventOptions(key=item.key or None, id=item.id or None, headers=item.headers)
+        # Only the empty text means none. A number must be refused, even if it is 0.
+        key, id = (None if each == "" else each for each in (item.key, item.id))
+        options = EventOptions(key=key, id=id, headers=item.headers)
         return self._sender(options), self._converter.dump(item.value).decode()
 
     def publish_on_commit(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import re
 from collections import deque
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Mapping
 from concurrent.futures import Future
@@ -23,6 +24,8 @@ Describe: TypeAlias = Callable[[Any], tuple[Sender, str]]
 # While one request is in flight, these leave room to fill the next one.
 _ITEMS_MAX = 2000
 _CHARS_MAX = 8 << 20
+# The broker's words about the one request that had the item. They are false for the whole call.
+_ABOUT_REQUEST = re.compile(r"message \d+: (.*); none was published")
 
 
 def publish_many(items: Iterable[T], describe: Describe) -> int:
@@ -153,7 +156,8 @@ class _Window:
         text = f"the first {self._stored} items are stored"
         if self._also_stored or self._unknown:
             text += f", and {len(self._also_stored)} later ones; {len(self._unknown)} more may be"
-        error = PublishManyError(f"{text}: {type(cause).__name__}: {cause}")
+        reason = _ABOUT_REQUEST.sub(r"\1", str(cause))
+        error = PublishManyError(f"{text}: {type(cause).__name__}: {reason}")
         error.stored, error.also_stored, error.unknown = (
             self._stored,
             self._also_stored,

@@ -24,6 +24,9 @@ class Event(Generic[E_co]):
     _error: Exception | None = None
     # The delivery of a received event. Its fields are read lazily, because most are never used.
     _item: JSON
+    # With an order, the events of one call share this: the position of each key's first failure.
+    _first_failures: dict[str, int] | None = None
+    _position = 0
 
     def __init__(
         self, value: E_co, *, id: str = "", key: str = "", headers: Mapping[str, str] | None = None
@@ -47,10 +50,20 @@ class Event(Generic[E_co]):
         """Text that has travelled beside the value."""
         return read_headers(self._item)
 
+    @property
+    def blocked(self) -> bool:
+        """Whether an earlier event of its key has called `fail` in this call. If so, skip it.
+
+        It comes again behind the failed event. It is never true without order="key" and a key.
+        """
+        if not (firsts := self._first_failures):
+            return False
+        return firsts.get(self._item.get("key", ""), self._position) < self._position
+
     def fail(self, error: Exception) -> None:
         """Fail only this event when the function returns, as if a plain subscriber had raised.
 
-        With order="key", the later events of its key come again too, so do not store them.
+        With order="key", the later events of its key become `blocked`, and come again too.
 
         Args:
             error: Any exception, including `Reject` and `RetryLater`.
@@ -58,6 +71,8 @@ class Event(Generic[E_co]):
         if not isinstance(error, Exception):
             raise TypeError(f"fail takes an exception, such as ValueError(...), not {error!r}")
         self._error = error
+        if (firsts := self._first_failures) is not None and (key := self._item.get("key")):
+            firsts[key] = min(firsts.get(key, self._position), self._position)
 
     def __repr__(self) -> str:
         return f"Event({self.value!r}, id={self.id!r}, key={self.key!r})"
@@ -67,6 +82,13 @@ def received_event(value: object, item: JSON) -> Event[Any]:
     event: Event[Any] = object.__new__(Event)
     event.value, event._item = value, item  # noqa: SLF001
     return event
+
+
+def link_in_order(events: Mapping[int, Event[Any]]) -> None:
+    """Let the `fail` of an event block the later events of its key."""
+    firsts: dict[str, int] = {}
+    for position, event in events.items():
+        event._first_failures, event._position = firsts, position  # noqa: SLF001
 
 
 def failures_of(events: Mapping[int, Event[Any]]) -> dict[int, Exception]:

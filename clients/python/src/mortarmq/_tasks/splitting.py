@@ -92,6 +92,8 @@ class Split(Generic[F]):
         self.undecided = dict.fromkeys(self.part)
         #: The seconds for which the worker shall receive nothing after this batch.
         self.pause = 0.0
+        #: How many events an outage has failed without a call of their own.
+        self.failed_together = 0
 
     def on_return(self, marks: Mapping[int, F | None]) -> None:
         handled = self._apply(marks)
@@ -139,7 +141,7 @@ class Split(Generic[F]):
         self._outage.strikes += is_fresh or not self._outage.has_had_success
         if not self._may_be_outage or self._outage.strikes <= _STRIKES_UNTIL_PROBE:
             return
-        self._fail_rest(error)
+        self.failed_together = self._fail_rest(error)
         if is_fresh:
             fresh = sum(not item["failures"] for item in self._items)
             longest = max(_PAUSE_SECONDS_PER_EVENT * fresh, _PAUSE_SECONDS_MIN)
@@ -150,17 +152,19 @@ class Split(Generic[F]):
             # backlog, pauses for the retries of bad events would starve the healthy ones.
             self.pause = _PAUSE_SECONDS_MIN
 
-    def _fail_rest(self, error: F) -> None:
-        """Fail the remaining events. Those on their last attempt get a call each instead."""
-        self._may_be_outage = False
+    def _fail_rest(self, error: F) -> int:
+        """Fail and count the remaining events. Those on their last attempt get a call instead."""
+        self._may_be_outage, count = False, 0
         self._later_parts.clear()
         for index in list(self.undecided):
             item = self._items[index]
             if 0 < item["max_attempts"] <= item["failures"] + 1:
                 self._release_behind(index)
                 self._later_parts.append([index])
-            else:
+            elif index in self.undecided:
                 self._fail(index, error)
+                count += 1
+        return count
 
     def _add_probe(self) -> None:
         """Choose among the events with the fewest failures, which are the likeliest to succeed."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, cast
 
-from .._tasks.event import failures_of, received_event
+from .._tasks.event import failures_of, link_in_order, received_event
 from .._tasks.subscription import Subscription
 from .._values import JSON, read_bytes
 from .._workflows.job import Job, held_of
@@ -49,6 +49,8 @@ class BatchHandler(TaskHandler):
                 call.marks[position] = error
                 if self._task.order and item.get("key"):
                     blocked.add(item["key"])
+        if self._task.order:
+            link_in_order(events)
         call.given = events
         return {"event": list(events.values())} if events else {}
 

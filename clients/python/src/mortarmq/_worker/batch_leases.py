@@ -204,12 +204,13 @@ class BatchLeases(Leases):
             self._between_calls += 1
             self._spawn(self._start_next_call(batch))
             return
-        if split.pause:
+        if split.pause or split.failed_together:
             text = (
-                "subscriber %s: several events in a row have failed alone, as in an outage. So the"
-                " rest of their batch has failed too, and it receives nothing for %.3g s"
+                "subscriber %s: several events in a row have failed alone, as in an outage. So %d"
+                " more of their batch have failed without a call%s"
             )
-            note(WARNING, text, self.feed.group, split.pause)
+            pause = f", and it receives nothing for {split.pause:.3g} s" if split.pause else ""
+            note(WARNING, text, self.feed.group, split.failed_together, pause)
         self._rest_after(batch, split.pause)
         self._move(batch.lease, State.GONE)
 

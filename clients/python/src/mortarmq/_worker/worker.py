@@ -294,10 +294,19 @@ class Worker:
             self._warn_of_turns()
         for feed in self._feeds.values():
             if feed.subscriber:
+                self._warn_if_few_slots(feed)
                 await feed.subscriber.prepare()
             elif feed.group and not feed.order:
                 with contextlib.suppress(MortarMQError):  # the receive reports what matters
                     await self._warn_if_unordered(feed.topic, feed.group)
+
+    def _warn_if_few_slots(self, feed: Feed) -> None:
+        if feed.limit and feed.limit > self._concurrency:  # only batches can have such a limit
+            text = (
+                "subscriber %s has concurrency=%d, but this worker runs at most %d calls at once:"
+                " raise the worker's concurrency too"
+            )
+            note(logging.WARNING, text, feed.group, feed.limit, self._concurrency)
 
     def _warn_of_turns(self) -> None:
         text = (
