@@ -96,6 +96,38 @@ a failure releases the later events of its key, without an attempt:
     - {lag: store, value: 0}
     - counts: {saw 1: 2, saw 2: 3, saw 3: 1}
 
+a handler that skips blocked events stores each other event once:
+  tasks: {}
+  events:
+    - subscribe: store
+      batch: true
+      quiet: true
+      options: {order: key, attempts: 1}
+      do:
+        - {fail_event: bad, if: {n: 2}}
+        - {fail_event: bad, if: {n: 5}}
+        - {effect: stored $n, if: {blocked: false}}
+        - {effect: skipped $n, if: {blocked: true}}
+    - {emit: {id: 1}, options: {key: anna}}
+    - {emit: {id: 2}, options: {key: anna}}
+    - {emit: {id: 3}, options: {key: anna}}
+    - {emit: {id: 4}, options: {key: bert}}
+    - {emit_many: [{id: 5}, {id: 6}], value: 2}
+    - {lag: store, value: 0}
+    - counts: {stored 1: 1, stored 2: 1, skipped 3: 1, stored 3: 1, stored 4: 1, stored 5: 1, stored 6: 1}
+
+without an order, no event is blocked:
+  tasks: {}
+  events:
+    - subscribe: store
+      batch: true
+      options: {attempts: 1}
+      do: [{fail_event: bad, if: {n: 1}}, {effect: stored $n, if: {blocked: false}}]
+    - {emit: {id: 1}, options: {key: anna}}
+    - {emit: {id: 2}, options: {key: anna}}
+    - {lag: store, value: 0}
+    - effects: [call 1 2, stored 1, stored 2]
+
 a batch skips the kinds that its type lacks:
   topic: {kinds: [paid, refunded]}
   tasks: {}
