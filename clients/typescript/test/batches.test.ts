@@ -84,6 +84,36 @@ test("an outage pauses the worker, and a success ends that", async (t) => {
   await until(async () => stored.size === 300 && (await store.lag()) === 0);
   assert.match(warnings[0]!, /a batch of 100 events .* is split: Error: no database$/);
   assert.equal(warnings.length, 5, "the batch, three events and the outage");
+  assert.match(warnings[4]!, /fails 97 more of the batch without a call/);
+});
+
+test("a concurrency above that of the worker gets a warning", async (t) => {
+  const { app, orders, warnings, start } = service();
+  const all = [2, 3].map((concurrency) =>
+    orders.batchSubscriber(`store${concurrency}`, { ...earliest, concurrency }, () => {}),
+  );
+  all.push(orders.subscriber("audit", { ...earliest, concurrency: 9 }, () => {}) as never);
+  await app.sync();
+  await orders.publish({ id: 1 });
+  start(t, Object.fromEntries(all.map(({ name }) => [name, 2])));
+  for (const each of all) await until(async () => (await each.lag()) === 0);
+  assert.equal(warnings.length, 1);
+  assert.match(warnings[0]!, /store3: its concurrency is 3, .* at most 2 calls/);
+});
+
+test("a failure blocks the later events, even if the handler reorders its array", async () => {
+  const { app, orders } = service();
+  const blocked: number[][] = [];
+  orders.batchSubscriber("store", { ...earliest, order: "key" }, (events) => {
+    events.sort((a, b) => b.value.id - a.value.id);
+    events.find(({ value }) => value.id === 1)?.fail(new Reject("bad"));
+    blocked.push(idsOf(events.filter((event) => event.blocked)));
+  });
+  const recorder = app.testing();
+  await orders.publishMany(range(4), { key: "anna" });
+  await recorder.drain().catch(() => {});
+  recorder.close();
+  assert.deepEqual(blocked[0], [3, 2]);
 });
 
 test("a batch keeps its leases, and is split only when its timed-out call has ended", async (t) => {

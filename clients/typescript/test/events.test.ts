@@ -88,7 +88,10 @@ test("sync creates subscribers, and overwrites all but their order and start", a
   const next = service(name);
   next.orders.subscriber("mail", earliest, () => {});
   next.orders.subscriber("billing", { start: "latest", attempts: 0 }, () => {});
-  await assert.rejects(next.start(t, { [`${name}/mail`]: 1 }).closed, /with another order/);
+  await assert.rejects(
+    next.start(t, { [`${name}/mail`]: 1 }).closed,
+    /another order.*Rename.*discard/,
+  );
   const worker = next.start(t, { [billing.name]: 1 });
   await until(async () => (await billing.lag()) === 0);
   await worker.close();
@@ -425,4 +428,25 @@ test("the worker command runs the selected subscribers, with their timeouts", as
     dead.map(({ error }) => /timed out/.test(error)),
     [true],
   );
+});
+
+test("an event may be a string, a number or an array", async (t) => {
+  const { app, name, start } = service();
+  const schema = z.union([z.string(), z.number(), z.array(z.number())]);
+  const typed = app.topic(`${name}-typed`, { schema });
+  const untyped = app.topic(`${name}-untyped`);
+  const events = ["sku-1", "", 0, [1, 2]];
+  const seen: unknown[][] = [[], []];
+  typed.subscriber("s", { ...earliest, order: "key" }, (event) => seen[0]!.push(event));
+  untyped.batchSubscriber("s", earliest, (all) => seen[1]!.push(...all.map((e) => e.value)));
+  for (const event of events) await typed.publish(event, { key: "k" });
+  await untyped.publishMany(events);
+  start(t);
+  await until(() => seen.flat().length === 8);
+  assert.deepEqual(seen, [events, events]);
+
+  await assert.rejects(typed.publish(true as never), /refuses the JSON of its event/);
+  await assert.rejects(untyped.publish(NaN), /NaN would become null/);
+  await assert.rejects(untyped.publish([new Date()]), /Date/);
+  await app.topic(`${name}-times`, { schema: z.coerce.date() }).publish(new Date());
 });

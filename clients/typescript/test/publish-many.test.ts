@@ -37,7 +37,7 @@ test("items keep their order and their own options, through middleware that wait
   async function* events() {
     yield* range(20);
   }
-  const stored = await orders.publishMany(events(), ({ id }, at) => ({
+  const stored = await orders.publishMany(events(), async ({ id }, at) => ({
     id: `e${at}`,
     key: `k${id}`,
   }));
@@ -75,6 +75,7 @@ test("a failure says which items are stored, and closes the iterable", async () 
     key: "k".repeat(id === 1 ? 300 : 1),
   }));
   await assert.rejects(refused, { stored: 1, alsoStored: [2, 3], unknown: [] });
+  await assert.rejects(refused, ({ message }) => !/message \d|none was/.test(message));
   app.use({ publish: (_, next) => next().then(() => Promise.reject(cause)) });
   await assert.rejects(orders.publishMany(range(2)), { stored: 2, cause });
   assert.deepEqual([closed, await lag.lag()], [2, 2 + 3 + 3 + 2]);

@@ -68,6 +68,12 @@ export class AppWorker {
         await this.#once(`review ${name}`, () =>
           reviewTopic(transport, app, topic, logger, signal),
         );
+        if (served.batch && served.concurrency! > concurrency) {
+          new Log(logger, `subscriber ${group}`).warn(
+            `its concurrency is ${served.concurrency}, but this worker runs at most ` +
+              `${concurrency} calls at once: raise the worker's concurrency too`,
+          );
+        }
         const ofGroup = { ...own, group, order };
         const plan = { topic: name, concurrency: served.concurrency, batch: served.batch };
         const start = () => new Worker(transport, group, executor, ofGroup, app.version, plan);

@@ -87,20 +87,26 @@ export function checkArguments(
   return isPromise(result) ? result.then(judge) : judge(result);
 }
 
-/** Like `checkSent`, for an event. It may also be null, which is a tombstone. */
+/** Like `checkSent`, for an event. It may be any JSON, and null is a tombstone. */
 export function checkSentEvent(
   schema: Schema | undefined,
   given: unknown,
   text: string,
 ): Checked | Promise<Checked> {
-  if (given !== null) return checkSent(schema, given, text);
-  const judge = (result: Validation) => (result.issues ? { problem: describeIssues(result) } : {});
-  const result = schema?.["~standard"].validate(null) ?? {};
+  if (text.startsWith("{")) return checkSent(schema, given, text);
+  if (text === "null" && given !== null) {
+    return { problem: `${inspect(given)} would become null, which is a tombstone` };
+  }
+  const losses = findLosses(given);
+  if (!schema) return { findings: describeLosses(losses) };
+  const json = parseJSON(text);
+  const judge = (result: Validation) => ask(schema, examine(json, [], result, losses));
+  const result = schema["~standard"].validate(json);
   return isPromise(result) ? result.then(judge) : judge(result);
 }
 
 function* examine(
-  json: object,
+  json: unknown,
   names: string[],
   result: Validation,
   losses: Loss[],
@@ -108,7 +114,8 @@ function* examine(
   const { value, issues } = result;
   const missing =
     issues || !isObject(value) ? names : names.filter((name) => !Object.hasOwn(value, name));
-  const unknown = missing.length > 0 ? yield* findUnknown(json, missing, result) : undefined;
+  const unknown =
+    missing.length > 0 ? yield* findUnknown(json as object, missing, result) : undefined;
   const problem = issues && describeIssues(result);
   if (unknown !== undefined) {
     return {
@@ -157,7 +164,7 @@ function* findUnknown(
 }
 
 /** Returns the losses that the schema neither undoes nor asks for. */
-function* findUnrestored(json: object, output: unknown, all: Loss[]): Questions<Loss[]> {
+function* findUnrestored(json: unknown, output: unknown, all: Loss[]): Questions<Loss[]> {
   const losses = all.filter(({ path, value }) => !isDeepStrictEqual(valueAt(output, path), value));
   if (losses.length === 0) return losses;
   if (!losses.every(keepsContent)) return losses.filter((loss) => !keepsContent(loss));

@@ -19,8 +19,13 @@ export interface BatchEvent<Value> {
   readonly key: string | Buffer;
   readonly headers: Record<string, string>;
   /**
+   * An earlier event of its key has called `fail` in this call, so this one comes again: skip it.
+   * It is never true without `order: "key"` and a key.
+   */
+  readonly blocked: boolean;
+  /**
    * Fails this event once the handler has returned, while the others are acknowledged. With
-   * `order: "key"`, the later events of its key come again too, so the handler should skip them.
+   * `order: "key"`, the later events of its key become `blocked`, and come again too.
    *
    * @param error - It counts as if a plain subscriber had thrown it.
    */
@@ -36,7 +41,7 @@ export async function callWithEvents(
 ): Promise<void> {
   const { called, uncalled, failed } = batchOf(job)!;
   const deliveries = deliveryOf(job).events!;
-  const events: BatchEvent<unknown>[] = [];
+  const events: (BatchEvent<unknown> & { blocked: boolean })[] = [];
   const blockedKeys = new Set<string>();
   let hasEnded = false;
   for (const [at, delivery] of deliveries.entries()) {
@@ -51,17 +56,26 @@ export async function callWithEvents(
       uncalled.set(at, invalid(`${job.task} refuses the event ${id}: ${problem}`));
       if (isOrdered && delivery.key) blockedKeys.add(delivery.key);
     } else {
+      const next = events.length + 1;
       const fail = (error: unknown) => {
-        if (!hasEnded) return void failed.set(at, error);
-        job.log.warn(`fail is ignored after the handler's end, so await it: ${describe(error)}`);
+        if (hasEnded) {
+          job.log.warn(`fail is ignored after the handler's end, so await it: ${describe(error)}`);
+          return;
+        }
+        failed.set(at, error);
+        if (!isOrdered || !delivery.key) return;
+        for (let later = next; later < events.length; later++) {
+          if (called[later]!.key === delivery.key) events[later]!.blocked = true;
+        }
       };
-      events.push({ value, id, key: decodeKey(delivery), headers, fail });
+      events.push({ value, id, key: decodeKey(delivery), headers, blocked: false, fail });
       called.push(delivery);
     }
   }
   for (const [at, error] of uncalled) if (error) reportIfDead(job, deliveries[at]!, error);
   try {
-    if (events.length > 0) await handler(events);
+    // The handler may sort or empty its array, while `fail` relies on the positions.
+    if (events.length > 0) await handler([...events]);
   } finally {
     hasEnded = true;
   }

@@ -1,14 +1,18 @@
 // Publishes the items of an iterable in their order, with bounded memory.
 import { invalid, MortarMQError, UnavailableError } from "../common/errors.js";
 import { isError } from "../common/log.js";
+import { isPromise } from "../common/schema.js";
 import type { OnQueued } from "../queues/publisher.js";
 
 /** Four full requests: while one is in flight, the next ones are ready. */
 const itemsMax = 4000;
 const charsMax = 4 << 20;
+/** The broker's words about the one request that had the item. They are false for the whole call. */
+const aboutRequest = /message \d+: (.*); none was published/;
 
 /** Options for all items, or a function that returns those of each, such as its `key` and `id`. */
-export type OptionsOfItems<Item, Options> = Options | ((item: Item, index: number) => Options);
+export type OptionsOfItems<Item, Options> =
+  Options | ((item: Item, index: number) => Options | Promise<Options>);
 
 /** `publishMany` has stopped, because of the `cause`. An item that it does not name is not stored. */
 export class PublishManyError extends MortarMQError {
@@ -28,10 +32,11 @@ export class PublishManyError extends MortarMQError {
    */
   constructor(cause: unknown, items: { stored: number; alsoStored: number[]; unknown: number[] }) {
     const { stored, alsoStored, unknown } = items;
+    const reason = isError(cause) ? cause.message : String(cause);
     super(
       cause instanceof MortarMQError ? cause.code : "PUBLISH_STOPPED",
       `publishMany has stopped: the first ${stored} items and ${alsoStored.length} later ones are ` +
-        `stored, and ${unknown.length} may be: ${isError(cause) ? cause.message : String(cause)}`,
+        `stored, and ${unknown.length} may be: ${reason.replace(aboutRequest, "$1")}`,
     );
     this.cause = cause;
     this.stored = stored;
@@ -59,9 +64,10 @@ export async function publishMany<Item, Options extends object>(
   const window = new Window();
   try {
     for await (const item of items) {
-      // A publish may have failed while the iterable was busy.
+      const given = typeof options === "function" ? options(item, window.count) : options;
+      const own = isPromise(given) ? await given : given;
+      // A publish may have failed while the iterable or the function for the options was busy.
       if (window.hasFailed) break;
-      const own = typeof options === "function" ? options(item, window.count) : options;
       const isQueued = window.add((onQueued) => publish(item, own, onQueued));
       // Middleware or a schema may await something, and the next item must not overtake this one.
       if (!isQueued || window.isFull) await window.untilRoom();

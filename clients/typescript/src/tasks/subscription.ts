@@ -220,8 +220,10 @@ export class Subscription {
     if (group.order === order) return group;
     throw new ConflictError(
       "GROUP_EXISTS_MISMATCH",
-      `subscriber ${name} was created with another order, which cannot change: give it a new ` +
-        `name, or stop its workers and run: mortarmq groups delete ${forShell(name)}`,
+      `subscriber ${name} was created with another order, which cannot change. Give it a new ` +
+        'name: see "Rename a subscriber" in docs/guide/consuming.md. Or stop its workers, and ' +
+        "discard its position and its unhandled events with: " +
+        `mortarmq groups delete ${forShell(name)}`,
     );
   }
 

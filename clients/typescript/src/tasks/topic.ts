@@ -137,7 +137,7 @@ export class Topic<Input, Event = Input> {
   /**
    * Checks an event, and resolves to its id when it is on disk. Every subscriber gets it.
    *
-   * @param event - One object, which travels as JSON. If the schema allows it, null is a tombstone.
+   * @param event - It travels as JSON. If the schema allows it, null is a tombstone.
    * @param options - Its key, id and headers, and a transaction for the outbox.
    */
   async publish(event: Input, options: TopicPublishOptions = {}): Promise<string> {

@@ -47,7 +47,7 @@ export class Batch {
       const pause = split.pauseMillis && `, and receives none for ${split.pauseMillis / 1000} s`;
       this.#log.warn(
         "several events have failed alone and none has succeeded, as in an outage. So the worker " +
-          `leaves the rest of the batch to its retries${pause || ""}`,
+          `fails ${split.failedTogether} more of the batch without a call${pause || ""}`,
       );
     }
     if (!mayContinue) split.releaseRest();

@@ -33,6 +33,8 @@ export class Split {
   /** How long the worker receives nothing after this batch. */
   pauseMillis = 0;
   isOutage = false;
+  /** How many events an outage or a RetryLater has failed without a call of their own. */
+  failedTogether = 0;
   readonly #events: Delivery[];
   readonly #isDrained: boolean;
   readonly #isOrdered: boolean;
@@ -151,6 +153,7 @@ export class Split {
         this.#releaseBehind(index);
       } else {
         this.#decide(index, nack);
+        this.failedTogether++;
       }
     }
   }

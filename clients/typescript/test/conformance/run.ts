@@ -66,6 +66,7 @@ export class Run {
       workflow,
       max_attempts: maxAttempts,
       tenant: headers.tenant ?? "",
+      blocked: event?.blocked,
     };
   }
 
