@@ -131,6 +131,17 @@ func (jobInternals) StandIn(subscriber string) *Delivery {
 	return &j.Delivery
 }
 
+// StandInFor returns the Delivery that a test gives a subscriber for an event.
+// It has no receipt, and its one attempt is the last.
+func (x jobInternals) StandInFor(subscriber string, m *Message) *Delivery {
+	d := x.StandIn(subscriber)
+	d.Key, d.Value, d.Attempt, d.MaxAttempts = m.Key, m.Value, 1, 1
+	for _, h := range m.Headers {
+		d.headers = wire.AppendHeader(d.headers, h.Name, h.Value)
+	}
+	return d
+}
+
 // WorkerSlots returns the slots of the job's worker, and at least 1.
 func (x jobInternals) WorkerSlots() int {
 	if x.j == nil || x.j.worker == nil {

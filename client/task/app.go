@@ -205,6 +205,10 @@ func (a *App) publisher(to destination) Publisher {
 
 func (a *App) producer(ctx context.Context, to destination) (*client.Producer, error) {
 	if a.c == nil {
+		if r := runOf(ctx); r != nil && r.delivery == nil {
+			return nil, errors.New("mortarmq: the app has no client, and Test stores no publish: " +
+				"test this handler with tasktest.Simulate, or give the app a client of package brokertest")
+		}
 		return nil, errors.New("mortarmq: the app has no client, so a publish needs an Outbox")
 	}
 	if p, ok := a.producers.Load(to.producerKey()); ok {

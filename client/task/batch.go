@@ -41,7 +41,8 @@ type BatchOptions struct {
 // failing, the worker assumes an outage, and pauses for up to 30 seconds.
 //
 // With OrderByKey, a batch may have many events of one key, in order. After an
-// event has failed, the later ones of its key arrive again.
+// event has failed, the later ones of its key arrive again, so f must skip the
+// events that are Blocked.
 //
 // Each call has its own Timeout, and passes through Middleware.Run once. In f,
 // Current is nil and EventID panics, because there is no single event.
@@ -63,7 +64,7 @@ type typedCall[Value any] struct {
 
 func (c *typedCall[Value]) add(e Event[None], decode func(pointer) bool) {
 	last := len(c.events)
-	c.events = append(c.events, Event[Value]{ID: e.ID, Key: e.Key, Headers: e.Headers, failure: e.failure})
+	c.events = append(c.events, Event[Value]{ID: e.ID, Key: e.Key, Headers: e.Headers, place: e.place})
 	if !decode(&c.events[last].Value) {
 		c.events = c.events[:last]
 	}
@@ -177,14 +178,14 @@ func (b *batch) content(i int) (Event[None], []byte) {
 
 // prepare decodes the events of a call, and decides those that are invalid or
 // skipped. Each call gets fresh values, because a handler may change them.
-func (b *batch) prepare(ctx context.Context, r *run, part []int, failures []error) (call batchCall, included []int) {
+func (b *batch) prepare(ctx context.Context, r *run, part []int, failures *callFailures) (call batchCall, included []int) {
 	call, included = b.batches.newCall(len(part)), make([]int, 0, len(part))
 	for _, i := range part {
 		if b.IsDecided(i) { // it is behind an invalid event of its key
 			continue
 		}
 		e, value := b.content(i)
-		e.failure = &failures[len(included)]
+		e.place = placeInCall{failures, len(included), b.Events[i].Key}
 		call.add(e, func(into pointer) bool {
 			isWanted, err := recovering(ctx, func(context.Context) (bool, error) { return b.decode(value, into) })
 			if !isWanted {
@@ -204,14 +205,14 @@ func (b *batch) call(ctx context.Context, part []int) {
 	r := b.newRun(b.route, b.topic.name, "", job) // a batch saves nothing, so it needs no other store
 	job.run = r
 	r.beginReplay(nil)
-	failures := make([]error, len(part))
+	failures := &callFailures{errs: make([]error, len(part))}
 	call, part := b.prepare(ctx, r, part, failures)
 	if len(part) == 0 {
 		return
 	}
 	r.batchSize = len(part)
 	handle := r.handler(func(ctx context.Context) ([]byte, error) {
-		clear(failures) // middleware may repeat the call
+		failures.reset() // middleware may repeat the call
 		return nil, call.run(ctx)
 	})
 	if b.deliveries != nil {
@@ -230,10 +231,10 @@ func (b *batch) call(ctx context.Context, part []int) {
 	})
 
 	if err == nil {
-		for at, failure := range failures {
-			failures[at] = r.rejectIfFinal(ctx, failure)
+		for at, failure := range failures.errs {
+			failures.errs[at] = r.rejectIfFinal(ctx, failure)
 		}
-		b.Returned(part, failures)
+		b.Returned(part, failures.errs)
 		return
 	}
 	err = r.rejectIfFinal(ctx, err)
@@ -260,9 +261,10 @@ func failureOf(ctx context.Context, err error) split.Failure {
 }
 
 // results reports the decided events as a plain subscriber would, and returns
-// how to settle each.
+// how to settle each. The events that have failed together share one line.
 func (b *batch) results(ctx context.Context) []error {
 	results := make([]error, len(b.Events))
+	unreported := b.CountFailedTogether()
 	for i, e := range b.Events {
 		switch {
 		case e.Outcome == split.Released && b.wasCalled[i]:
@@ -272,10 +274,17 @@ func (b *batch) results(ctx context.Context) []error {
 		case e.Outcome == split.Failed || b.app.opt.OnSettled != nil: // a run for each event is slow
 			r := b.runOf(b.deliveries[i])
 			r.watchSettlement(ctx, e.Err)
-			if results[i] = e.Err; e.Err != nil {
+			results[i] = e.Err
+			switch {
+			case e.Err == nil:
+				continue
+			case !e.HasFailedTogether:
 				r.reportFailure(ctx, e.Err)
-				r.warnOfLongDelay(e.Err)
+			case unreported > 0:
+				r.reportFailure(ctx, e.Err, slog.Int("events_failed_together", unreported))
+				unreported = 0
 			}
+			r.warnOfLongDelay(e.Err)
 		}
 	}
 	return results

@@ -11,6 +11,7 @@ import (
 	"regexp"
 	"runtime"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -136,7 +137,55 @@ func TestBatchesInAnOutage(t *testing.T) {
 		if calls.Load() > 200 {
 			s.t.Errorf("the outage has had %d calls", calls.Load())
 		}
+		wantText(s.t, s.log, "events_failed_together=9")
+		if count := strings.Count(s.log.String(), "level="); count > 2*int(calls.Load()) {
+			s.t.Errorf("%d calls have logged %d lines", calls.Load(), count)
+		}
 	})
+}
+
+// Goal: a Concurrency that the worker's slots do not allow gets a warning.
+func TestBatchConcurrencyAboveSlots(t *testing.T) {
+	for slots, want := range map[int]int{0: 1, 2: 0} {
+		inVirtualTime(t, task.AppOptions{}, func(s *service, _ *client.Client) {
+			s.subscribeBatches(task.SubscriberOptions{Start: task.StartEarliest, Concurrency: 2}, task.BatchOptions{}, nil)
+			s.start(client.WorkerOptions{Slots: slots})
+			time.Sleep(time.Second)
+			wantCount(s.t, s.log, "raise WorkerOptions.Slots", want)
+		})
+	}
+}
+
+// Goal: a subscriber that is added during Work gets a warning, unless another
+// Work takes it.
+func TestSubscriberAfterWork(t *testing.T) {
+	inVirtualTime(t, task.AppOptions{}, func(s *service, _ *client.Client) {
+		s.subscribe("early", earliest, nil)
+		s.subscribe("elsewhere", earliest, nil)
+		s.startAndAwait("orders/early")
+		synctest.Wait()
+		s.subscribe("taken", earliest, nil)
+		s.subscribeBatches(earliest, task.BatchOptions{}, nil)
+		s.start(client.WorkerOptions{}, "orders/taken")
+		time.Sleep(time.Minute)
+		wantCount(s.t, s.log, "added after Work had started", 1)
+		wantText(s.t, s.log, "orders/store")
+	})
+}
+
+// Goal: in Topic.Test, a plain subscriber can read its event's key and headers,
+// and the error of a publish says how to test one.
+func TestCurrentInTopicTest(t *testing.T) {
+	s := newService(t, nil, task.AppOptions{})
+	s.subscribe("forward", earliest, func(ctx context.Context, p purchase) error {
+		d := task.Current(ctx)
+		fmt.Fprintf(&s.seen, "%s %s %s", d.Task(), d.Key, d.Header("tenant"))
+		_, err := purchases.Publish(ctx, s.App, p, task.EventOptions{})
+		return err
+	})
+	event := task.Event[purchase]{Key: "anna", Headers: client.Headers{{Name: "tenant", Value: "acme"}}}
+	wantText(t, purchases.Test(t.Context(), s.App, event), "tasktest.Simulate")
+	s.wantSeen("forward 0;orders/forward anna acme")
 }
 
 // Goal: after crashes, the suspects are halved without an interval, run while

@@ -172,6 +172,7 @@ func caseBatchHandler[Value any](w *world, e *caseEvent) func(context.Context, [
 		for _, event := range events {
 			run := w.beginEvent(ctx, e.text, event.Value)
 			run.event, run.failEvent = &task.Event[task.None]{ID: event.ID, Key: event.Key, Headers: event.Headers}, event.Fail
+			run.isBlocked = event.Blocked()
 			if _, err := run.script(e.Do); err != nil {
 				return err
 			}

@@ -55,6 +55,7 @@ type scriptRun struct {
 	caught                  error
 	event                   *task.Event[task.None] // of a batch
 	failEvent               func(error)
+	isBlocked               bool
 	children                map[string]task.Child[any]
 }
 
@@ -81,6 +82,7 @@ func (r scriptRun) variable(name string) any {
 	}
 	if e := r.event; e != nil {
 		variables["event_id"], variables["key"], variables["tenant"] = e.ID, e.Key, e.Headers.Get("tenant")
+		variables["blocked"] = r.isBlocked
 	} else {
 		variables["event_id"] = task.EventID(r.ctx)
 	}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"sync"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/task/internal/roundtrip"
@@ -28,16 +29,63 @@ type Event[Value any] struct {
 	Key     string
 	Headers client.Headers
 
-	failure *error // where Fail records its error
+	place placeInCall // zero unless the event is from a batch
 }
 
 // Fail makes this event of a batch fail, as if a plain subscriber had returned
 // err. It takes effect only if the handler then returns nil. With a nil error
 // it does nothing. Different events may fail in different goroutines.
 func (e Event[Value]) Fail(err error) {
-	if err != nil && e.failure != nil {
-		*e.failure = err
+	if err != nil && e.place.failures != nil {
+		e.place.failures.add(e.place, err)
 	}
+}
+
+// Blocked reports whether an earlier event of its key has called Fail in this
+// call. If so, skip the event, because it arrives again behind the failed one.
+// It is never true without OrderByKey and a key.
+func (e Event[Value]) Blocked() bool {
+	return e.place.order != "" && e.place.failures.blocks(e.place)
+}
+
+// placeInCall links an event to the call of a batch that has it.
+type placeInCall struct {
+	failures *callFailures
+	position int
+	order    string // the event's key, if the subscriber has an order
+}
+
+// callFailures records the calls of Event.Fail during one call of a batch.
+type callFailures struct {
+	mu     sync.Mutex
+	errs   []error        // by position
+	firsts map[string]int // the position of each key's first failure
+}
+
+func (f *callFailures) add(p placeInCall, err error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.errs[p.position] = err
+	if f.firsts == nil {
+		f.firsts = map[string]int{}
+	}
+	if first, ok := f.firsts[p.order]; !ok || p.position < first {
+		f.firsts[p.order] = p.position
+	}
+}
+
+func (f *callFailures) blocks(p placeInCall) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	first, ok := f.firsts[p.order]
+	return ok && first < p.position
+}
+
+func (f *callFailures) reset() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	clear(f.errs)
+	clear(f.firsts)
 }
 
 // EventID returns the id of the event that a subscriber is handling, or "". An

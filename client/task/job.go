@@ -141,7 +141,7 @@ func (e *JobError) Error() string {
 // function was called directly or handles a batch.
 func Current(ctx context.Context) *client.Delivery {
 	if r := runOf(ctx); r != nil && r.batchSize == 0 {
-		return r.delivery
+		return cmp.Or(r.delivery, r.testEvent)
 	}
 	return nil
 }

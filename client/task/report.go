@@ -31,7 +31,7 @@ func (r *run) report(ctx context.Context, level slog.Level, text string, more ..
 
 // reportFailure logs an error if the job becomes a dead letter, or a strict
 // task fails in a new way. Error trackers listen at that level.
-func (r *run) reportFailure(ctx context.Context, err error) {
+func (r *run) reportFailure(ctx context.Context, err error, more ...slog.Attr) {
 	d, how := r.delivery, settlementOf(err)
 	level, text := slog.LevelWarn, "a job has failed"
 	isTheStop := errors.Is(err, context.Canceled) || errors.Is(err, context.Cause(ctx)) || errors.Is(err, client.ErrCancelled)
@@ -49,7 +49,7 @@ func (r *run) reportFailure(ctx context.Context, err error) {
 	case r.isStrict() && r.app.reported.add(r.task, err, time.Now()):
 		level = slog.LevelError
 	}
-	r.report(ctx, level, text, slog.Any("error", err))
+	r.report(ctx, level, text, append(more, slog.Any("error", err))...)
 }
 
 // reportOnce logs an error for the first job with such a problem, and a warning

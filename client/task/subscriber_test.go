@@ -157,7 +157,7 @@ func TestSubscriberSettings(t *testing.T) {
 
 	ordered := newService(t, c, task.AppOptions{})
 	ordered.subscribe("billing", task.SubscriberOptions{Start: task.StartLatest, OrderByKey: true}, nil)
-	wantText(t, ordered.Sync(ctx, task.SyncOptions{}), "created with another order")
+	wantText(t, ordered.Sync(ctx, task.SyncOptions{}), "discard its position and its unhandled events")
 	wantText(t, ordered.Work(ctx, client.WorkerOptions{}), "created with another order")
 	wantText(t, ordered.Work(ctx, client.WorkerOptions{}, "orders/biling"), `no subscriber for "orders/biling", only ["orders/billing"]`)
 	task.Define[task.None, task.None]("a", task.Options{Queue: "orders"}).Handle(ordered.App, nil)

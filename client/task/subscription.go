@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
@@ -36,6 +37,8 @@ type subscription struct {
 	settings map[string]uint64 // of its group
 	batches  *batching         // nil for a plain subscriber
 
+	isSelected atomic.Bool // by a call of Work
+
 	mu      sync.Mutex
 	skipped []string // the unknown kinds that it has logged
 }
@@ -52,7 +55,19 @@ func (s *subscriberDefinition) subscribe(app *App) *subscription {
 	handled.strictness = strictness{app, kindSubscriber, s.name, app.rules & eventRules}
 	handled.route = route{Options: Options{Timeout: own.Timeout, RejectOn: own.RejectOn, RetryOn: own.RetryOn}, rules: handled.rules}
 	app.subscriptions[s.name] = handled
+	if app.Health().Live {
+		// The program may be about to start another Work for it.
+		time.AfterFunc(stallPatience, handled.warnIfNotSelected)
+	}
 	return handled
+}
+
+// warnIfNotSelected is for a subscriber that was added while the app worked.
+func (s *subscription) warnIfNotSelected() {
+	if !s.isSelected.Load() && s.app.Health().Live {
+		s.warn("its handler", errors.New("it was added after Work had started, so it gets no events: "+
+			"add it before Work, or call Work again with the subscriber's name"))
+	}
 }
 
 // retrySettings returns the settings of a group that retries as o says.
@@ -114,6 +129,7 @@ func (s *subscription) test(ctx context.Context, messages []client.Message) []er
 		job := new(testJob)
 		job.run = s.newRun(s.route, s.topic.name, "test", job)
 		job.run.eventID = m.Headers.Get(eventIDHeader)
+		job.run.testEvent = unexported.Of(new(client.Delivery)).StandInFor(s.name, &m)
 		job.run.beginReplay(nil)
 		f, _ := s.route.bind(m.Value, false) // that of a subscriber never fails
 		_, errs[i] = job.run.call(context.WithValue(ctx, runKey{}, job.run), f)
@@ -130,6 +146,9 @@ func (s *subscription) work(ctx context.Context, opt client.WorkerOptions, onSta
 	concurrency := s.opt.Concurrency
 	if s.batches != nil {
 		concurrency = max(concurrency, 1)
+		if slots := max(opt.Slots, 1); concurrency > slots {
+			s.warn("its Concurrency", fmt.Errorf("it is %d, but the worker runs at most %d calls at once: raise WorkerOptions.Slots too", concurrency, slots))
+		}
 	}
 	opt.Slots = min(opt.Slots, cmp.Or(concurrency, opt.Slots))
 	defer s.watchOwner(ctx)()
@@ -232,8 +251,9 @@ func (s *subscription) findGroup(ctx context.Context, start Start) (group api.De
 	case err != nil:
 		return group, err
 	case group.Order != order:
-		return group, fmt.Errorf("mortarmq: subscriber %s was created with another order, which cannot change: "+
-			"give it a new name, or stop its workers and run: mortarmq groups delete %s", s.name, shellword.Quote(s.name))
+		return group, fmt.Errorf("mortarmq: subscriber %s was created with another order, which cannot change. "+
+			`Give it a new name: see "Rename a subscriber" in docs/guide/consuming.md. `+
+			"Or stop its workers, and discard its position and its unhandled events with: mortarmq groups delete %s", s.name, shellword.Quote(s.name))
 	case group.Created:
 		s.markOwner(ctx) // any mark that is there belongs to a deleted group
 	}

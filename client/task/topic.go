@@ -94,8 +94,9 @@ func (t *Topic[Value]) Publish(ctx context.Context, app *App, event Value, opt E
 // random one. A batch subscriber gets them in batches of its size, which are
 // split as in a worker. Test returns the errors of all subscribers.
 //
-// As in Task.Test, an event has one attempt, Middleware is not called, and
-// Current is nil. To test retries and repeats, use package tasktest.
+// As in Task.Test, an event has one attempt, and Middleware is not called. In a
+// plain subscriber, Current has the event's key, value and headers. To test
+// retries, repeats or a handler that publishes, use package tasktest.
 func (t *Topic[Value]) Test(ctx context.Context, app *App, events ...Event[Value]) error {
 	messages := make([]client.Message, len(events))
 	for i, e := range events {

@@ -40,6 +40,9 @@ func (a *App) work(ctx context.Context, opt client.WorkerOptions, names []string
 	if err != nil {
 		return err
 	}
+	for _, s := range subscriptions {
+		s.isSelected.Store(true)
+	}
 	workers := len(queues) + len(subscriptions)
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()

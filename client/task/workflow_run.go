@@ -36,6 +36,7 @@ type run struct {
 	id           string // of the workflow
 	restarts     uint32
 	delivery     *client.Delivery   // nil in Task.Test
+	testEvent    *client.Delivery   // what Current returns in Topic.Test
 	batchSize    int                // counts the events in the call of a batch, and is otherwise 0
 	batch        []*client.Delivery // those events; delivery then only stands in for them
 	store        store

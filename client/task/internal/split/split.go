@@ -53,6 +53,9 @@ type Event struct {
 
 	Outcome Outcome
 	Err     error
+	// HasFailedTogether says that Err is not from a call of this event alone,
+	// but from an outage or a RetryLater. That never makes an event dead.
+	HasFailedTogether bool
 }
 
 // Failure is the kind of a call's error.
@@ -228,8 +231,19 @@ func (b *Batch) failRest(err error, isFree bool) {
 			b.releaseBehind(i)
 		default:
 			b.Decide(i, err)
+			b.Events[i].HasFailedTogether = true
 		}
 	}
+}
+
+// CountFailedTogether counts the failed events with HasFailedTogether.
+func (b *Batch) CountFailedTogether() (count int) {
+	for i := range b.Events {
+		if e := &b.Events[i]; e.Outcome == Failed && e.HasFailedTogether {
+			count++
+		}
+	}
+	return count
 }
 
 // probe makes a random event the next call. It prefers those with the fewest
