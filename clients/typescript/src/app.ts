@@ -109,7 +109,7 @@ export class App {
    * @param name - The name of the topic, which no queue may have.
    * @param options - Its retention and further settings.
    */
-  topic<Event extends object | null = Record<string, unknown>>(
+  topic<Event = Record<string, unknown>>(
     name: string,
     options?: TopicOptions & { schema?: undefined },
   ): Topic<Event>;
