@@ -3,6 +3,7 @@
 package combined
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 )
@@ -41,7 +42,7 @@ func newBulk(hasLargeItem bool) *bulk {
 	return b
 }
 
-var bulkRule = rule{name: "publish_many says what is stored", page: batchesPage}
+var bulkRule = rule{name: "publish_many says what is stored", page: batchesPage, isGrave: true}
 
 // checkBulk compares what the calls have said with what has arrived. The rules
 // for subscribers see to it that the stored events arrive, and in order.
@@ -58,24 +59,25 @@ func (j *judge) checkBulk() {
 		}
 		noun, fate, _ := strings.Cut(told[0].What, " ")
 		jobs := j.jobsFor(bulkTask, item.Label)
-		problem := ""
+		accuse := func(format string, args ...any) *finding {
+			return j.add(finding{rule: &bulkRule, text: fmt.Sprintf("the %s %s is reported as %s, but ", noun, item.Label, fate) + fmt.Sprintf(format, args...)})
+		}
 		switch {
 		case fate == "unstored" && len(lines.all("event begins", "followed")) > 0:
-			problem = "it has arrived"
+			accuse("it has arrived")
 		case fate == "stored" && item.Size > 0:
-			problem = "it is too large for the broker"
+			accuse("it is too large for the broker")
 		case fate != "stored" && !j.disturbance.stallsCalls && !j.hasLargeItem:
-			problem = "nothing was in its way: " + told[0].Text
+			// Here and in the next case, a slow machine may have made the call
+			// time out.
+			accuse("nothing was in its way: %s", told[0].Text).doubtIf(true)
 		case fate == "unknown" && !j.disturbance.stallsCalls:
-			problem = "the broker could always respond: " + told[0].Text
+			accuse("the broker could always respond: %s", told[0].Text).doubtIf(true)
 		case j.disturbance.losesData:
 		case noun == "job" && fate == "stored" && jobs == 0:
-			problem = "it has never run"
+			accuse("it has never run").doubtIf(j.isCutOff)
 		case jobs > 1:
-			problem = "it was stored twice"
-		}
-		if problem != "" {
-			j.findings = append(j.findings, finding{&bulkRule, nil, "the " + noun + " " + item.Label + " is reported as " + fate + ", but " + problem})
+			accuse("it was stored twice")
 		}
 	}
 }

@@ -44,10 +44,10 @@ var celeryTaskDimensions = []dimension{
 const celeryPage = "docs/guide/celery.md"
 
 var celeryRules = []rule{
-	{name: "every task ends", page: celeryPage + "#what-changes", check: (*judge).checkTaskEnd},
-	{name: "a task repeats only for a cause", page: celeryPage + "#what-changes", check: (*judge).checkTaskRepeats},
+	{name: "every task ends", page: celeryPage + "#what-changes", check: (*judge).checkTaskEnd, isGrave: true},
+	{name: "a task repeats only for a cause", page: celeryPage + "#what-changes", check: (*judge).checkTaskRepeats, isGrave: true},
 	{name: "a task's failure is its own", page: celeryPage + "#what-changes", check: (*judge).checkTaskFailure},
-	{name: "a task's job and its result tell the truth", page: celeryPage + "#the-console", check: (*judge).checkTaskResult},
+	{name: "a task's job and its result tell the truth", page: celeryPage + "#the-console", check: (*judge).checkTaskResult, isGrave: true},
 	{name: "a task starts only when it may", page: celeryPage + "#cancel", check: (*judge).checkTaskStarts},
 }
 
@@ -138,6 +138,13 @@ func (j *judge) mayLoseTask() bool {
 	return d.killsProcesses || d.losesData || d.losesLeases && j.plan.Worker["lease"] == shortLease
 }
 
+// mayLagBehind reports whether a slow machine alone may keep a task's job and
+// its result from agreeing. The task may be late or have lost a short lease, or
+// its worker may have noticed late that the broker has room again.
+func (j *judge) mayLagBehind() bool {
+	return j.isCutOff || j.plan.Worker["lease"] == shortLease || j.disturbance.takesRoom
+}
+
 // mayBeForgotten reports whether a task has started in the prefork pool just as
 // its worker was stopped. With any broker, Celery then ignores its outcome
 // unless it has already heard of the start.
@@ -168,14 +175,15 @@ func (j *judge) checkTaskEnd(b *job) {
 	// A run that has lost its lease may publish a retry while the workers stop.
 	isLeftOver := j.mayLoseTask() && j.family(b).has("return") && (b.State == api.JobReady || b.State == api.JobDelayed)
 	if b.State != "" && b.State != api.JobDead && !isLeftOver {
-		j.accuse(b, "it is still %s", b.State)
+		j.accuse(b, "it is still %s", b.State).doubtIf(j.mayLagBehind())
 	}
 	if j.mayBeRevoked(b) || j.disturbance.losesData {
 		return
 	}
 	hasReturned := j.family(b).has("return")
 	if !hasReturned && b.State != api.JobDead && !j.mayBeAckedEarly(b) {
-		j.accuse(b, "it has not returned, and is no dead letter: %s %s", j.resultOf(b.Label).Name, j.resultOf(b.Label).Text)
+		result := j.resultOf(b.Label)
+		j.accuse(b, "it has not returned, and is no dead letter: %s %s", result.Name, result.Text).doubtIf(j.isCutOff || j.disturbance.takesRoom)
 	}
 	// A dead task may have been cut off just before it published the next one.
 	if call := b.task.op("call"); call.Do != "" && hasReturned && b.State != api.JobDead && j.jobs[b.Label+"-0"] == nil {
@@ -186,7 +194,7 @@ func (j *judge) checkTaskEnd(b *job) {
 		case call.Do == "chord" && next.Name == "FAILURE" && len(j.eventsOf(b, "retry")) > 0:
 			// A chord that has failed stays failed.
 		default:
-			j.accuse(b, "it has succeeded, but the task after it (%s) has not run: %s %s", call.Do, next.Name, next.Text)
+			j.accuse(b, "it has succeeded, but the task after it (%s) has not run: %s %s", call.Do, next.Name, next.Text).doubtIf(j.mayLagBehind())
 		}
 	}
 }
@@ -196,19 +204,23 @@ func (j *judge) checkTaskRepeats(b *job) {
 		return
 	}
 	starts := j.family(b).all("start")
+	// With acks_late, a lease that a slow machine lets expire repeats a task
+	// and the one after it. Any other task runs at most once.
+	acksLate := b.task.Options["acks_late"] != nil
 	if parent := j.jobs[strings.TrimSuffix(b.Label, "-0")]; b.isChild() && parent != nil {
 		// Each run of the task before it may publish it.
 		if len(starts) > len(parent.runs) {
 			j.accuse(b, "it starts %d times after %d runs of the task before it", len(starts), len(parent.runs))
 		}
-		if parent.task.Options["acks_late"] != nil && (j.mayLoseTask() || j.mayBeForgotten(parent)) {
+		acksLate = parent.task.Options["acks_late"] != nil
+		if acksLate && (j.mayLoseTask() || j.mayBeForgotten(parent)) {
 			return
 		}
 	}
 	for i, e := range starts {
 		isRepeat := slices.ContainsFunc(starts[:i], func(earlier event) bool { return earlier.Attempt == e.Attempt })
 		if isRepeat && (b.task.Options["acks_late"] == nil || !j.mayLoseTask() && !j.mayBeForgotten(b)) {
-			j.accuse(b, "its attempt %d starts again in line %d", e.Attempt, e.line)
+			j.accuse(b, "its attempt %d starts again in line %d", e.Attempt, e.line).doubtIf(acksLate)
 		}
 	}
 }
@@ -249,11 +261,11 @@ func (j *judge) checkTaskResult(b *job) {
 		// A worker that was given up for lost may still finish its task, and
 		// a time limit may strike just after the result is stored.
 		if b.State == api.JobDead && !j.mayLoseTask() && !strings.Contains(b.ErrorSummary, "TimeLimitExceeded") {
-			j.accuse(b, "it has succeeded, but its job is dead: %s", b.ErrorSummary)
+			j.accuse(b, "it has succeeded, but its job is dead: %s", b.ErrorSummary).doubtIf(j.mayLagBehind())
 		}
 	case "FAILURE":
 		if b.State != api.JobDead && !j.mayLoseTask() && !j.mayBeRevoked(b) && !j.mayBeAckedEarly(b) {
-			j.accuse(b, "it has failed, but is no dead letter: %s", result.Text)
+			j.accuse(b, "it has failed, but is no dead letter: %s", result.Text).doubtIf(j.mayLagBehind())
 		}
 	case "REVOKED":
 		if !j.mayBeRevoked(b) {
@@ -261,7 +273,7 @@ func (j *judge) checkTaskResult(b *job) {
 		}
 	default:
 		if !j.mayLoseTask() || result.Name == "PENDING" {
-			j.accuse(b, "its result stays %s", result.Name)
+			j.accuse(b, "its result stays %s", result.Name).doubtIf(j.mayLagBehind())
 		}
 	}
 }

@@ -70,7 +70,10 @@ func TestCombined(t *testing.T) {
 					a := draw(language, d, seed)
 					e, findings := try(t, a)
 					covered.add(e)
-					report(t, a, seed, findings)
+					report(t, a, seed, findings, func(a application) []finding {
+						_, findings := try(t, a)
+						return findings
+					})
 				})
 			}
 		}
@@ -97,8 +100,30 @@ func try(t *testing.T, a application) (*evidence, []finding) {
 	return e, findings
 }
 
-// report shrinks the first finding of each rule.
-func report(t *testing.T, a application, seed uint64, findings []finding) {
+// report shrinks one finding of each rule, in further rounds that it plays with
+// playRound.
+func report(t testing.TB, a application, seed uint64, findings []finding, playRound func(application) []finding) {
+	// A doubtful finding must not stand in for a certain one of the same rule.
+	var certain, others []finding
+	for _, f := range findings {
+		if f.failsAtOnce() {
+			certain = append(certain, f)
+		} else {
+			others = append(others, f)
+		}
+	}
+	findings = slices.Concat(certain, others)
+	// A further round may be the first to lose a job.
+	playAgain := func(a application) []finding {
+		found := playRound(a)
+		for _, f := range found {
+			if f.failsAtOnce() && !slices.ContainsFunc(certain, func(known finding) bool { return known.rule == f.rule }) {
+				certain = append(certain, f)
+				t.Errorf("%s (%s), in a further round: %s", f.rule.name, f.rule.page, f.text)
+			}
+		}
+		return found
+	}
 	var again []finding // of one second round, for all findings without a task
 	isPlayedAgain := false
 	for i, f := range findings {
@@ -114,18 +139,19 @@ func report(t *testing.T, a application, seed uint64, findings []finding) {
 		switch {
 		case *noShrink:
 		case f.task != nil:
-			smallest, isRepeated = shrink(t, a, f)
+			smallest, isRepeated = shrink(a, f, playAgain)
 		default:
 			if !isPlayedAgain {
-				_, again = try(t, a)
+				again = playAgain(a)
 				isPlayedAgain = true
 			}
 			isRepeated = slices.ContainsFunc(again, sameRule)
 		}
 		// A rare race must not stop a change that has nothing to do with it, so
-		// only the whole test fails for a finding that does not come again.
+		// only the whole test fails for a lesser finding that does not come
+		// again.
 		say := t.Errorf
-		if !isRepeated && !*noShrink && (f.rule.dependsOnTime || !*whole) {
+		if !f.failsAtOnce() && !isRepeated && !*noShrink && (f.rule.dependsOnTime || !*whole) {
 			say = t.Logf
 		}
 		text := f.text
@@ -152,11 +178,10 @@ func textsOf(findings []finding, r *rule) (texts string) {
 // shrink needs at most two rounds. The first has the task as it is, without
 // each of its features, and with each alone. The second has only the features
 // whose absence has cured it.
-func shrink(t *testing.T, a application, f finding) (smallest row, isRepeated bool) {
+func shrink(a application, f finding, playRound func(application) []finding) (smallest row, isRepeated bool) {
 	broken := func(tasks []row) (rows []row) {
 		a.tasks = tasks
-		_, findings := try(t, a)
-		for _, other := range findings {
+		for _, other := range playRound(a) {
 			if other.rule == f.rule && other.task != nil {
 				rows = append(rows, other.task.features)
 			}

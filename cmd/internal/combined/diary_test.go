@@ -154,6 +154,9 @@ type evidence struct {
 	jobs     map[string]*job
 	logs     map[string]string // by the name of the plan
 	troubles []string
+	// isCutOff says that the round was still making progress at its deadline. A
+	// job or an event that has not ended may then merely be late.
+	isCutOff bool
 }
 
 // storedRun finds a run in its job's history. A wait uses no attempt, so

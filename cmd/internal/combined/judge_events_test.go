@@ -23,14 +23,14 @@ type eventRule struct {
 }
 
 var eventRules = []eventRule{
-	{rule{name: "each app's subscriber gets every event since its start", page: eventsPage + "#subscribe"}, (*judge).checkDelivery},
-	{rule{name: "a handler gets only the events that it has asked for", page: eventsPage + "#subscribe"}, (*judge).checkArrivals},
+	{rule{name: "each app's subscriber gets every event since its start", page: eventsPage + "#subscribe", isGrave: true}, (*judge).checkDelivery},
+	{rule{name: "a handler gets only the events that it has asked for", page: eventsPage + "#subscribe", isGrave: true}, (*judge).checkArrivals},
 	{rule{name: "an event keeps its id", page: eventsPage + "#subscribe"}, (*judge).checkEventIDs},
 	{rule{name: "no event repeats without a cause", page: eventsPage + "#subscribe"}, (*judge).checkEventRepeats},
 	{rule{name: "the events of a key keep their order", page: eventsPage + "#keep-a-strict-order"}, (*judge).checkEventOrder},
 	{rule{name: "only bad events die", page: eventsPage + "#watch-the-lag-and-retry-dead-events"}, (*judge).checkDeaths},
 	{rule{name: "a subscriber keeps its limits", page: eventsPage + "#subscribe"}, (*judge).checkSubscriberLimits},
-	{rule{name: "an event starts its task once", page: eventsPage + "#start-a-workflow-once-for-each-event"}, (*judge).checkStartedTasks},
+	{rule{name: "an event starts its task once", page: eventsPage + "#start-a-workflow-once-for-each-event", isGrave: true}, (*judge).checkStartedTasks},
 	{rule{name: "warnings spare correct subscribers", page: eventsPage + "#subscribe"}, (*judge).checkFalseAlarms},
 }
 
@@ -78,8 +78,8 @@ func (j *judge) checkEvents() {
 	j.checkBulk()
 }
 
-func (j *judge) accuseSubscriber(s *subscription, format string, args ...any) {
-	j.findings = append(j.findings, finding{j.rule, nil, fmt.Sprintf("subscriber %s: ", s.Name) + fmt.Sprintf(format, args...)})
+func (j *judge) accuseSubscriber(s *subscription, format string, args ...any) *finding {
+	return j.add(finding{rule: j.rule, text: fmt.Sprintf("subscriber %s: ", s.Name) + fmt.Sprintf(format, args...)})
 }
 
 // appOf returns the app that a plan belongs to, by the name of its first plan.
@@ -153,10 +153,16 @@ func (j *judge) checkDelivery(s *subscription) {
 			}
 		}
 		if len(lost) > 0 {
-			j.accuseSubscriber(s, "the app %s never gets %q, and no log says why", plans[0].App["name"], lost)
+			// A poison event is retried only once, and a slow machine may use
+			// up its attempts before the handler fails it.
+			isGone := func(label string) bool { return !s.isPoison(label) || !s.diary.about(s.Name, label).has("event dead") }
+			mayBeSlowness := j.isCutOff || !slices.ContainsFunc(lost, isGone)
+			j.accuseSubscriber(s, "the app %s never gets %q, and no log says why", plans[0].App["name"], lost).doubtIf(mayBeSlowness)
 		}
 		if len(taken) > 0 {
-			j.accuseSubscriber(s, "the app %s never gets %q, which another app has handled, and no warning says so", plans[0].App["name"], taken)
+			// Unlike a sync, a worker does not wait for a slow broker in order
+			// to warn.
+			j.accuseSubscriber(s, "the app %s never gets %q, which another app has handled, and no warning says so", plans[0].App["name"], taken).doubtIf(!j.syncs)
 		}
 	}
 }
@@ -365,7 +371,7 @@ func (j *judge) checkStartedTasks(s *subscription) {
 	}
 	for _, handled := range s.diary.all("event handled") {
 		if jobs := j.jobsFor(s.Starts, handled.Label); j.publishOf(handled.Label).Kind == "refunded" && jobs != 1 {
-			j.accuseSubscriber(s, "it has handled %s in line %d, but %d jobs have run for it", handled.Label, handled.line, jobs)
+			j.accuseSubscriber(s, "it has handled %s in line %d, but %d jobs have run for it", handled.Label, handled.line, jobs).doubtIf(jobs == 0 && j.isCutOff)
 		}
 	}
 }

@@ -21,13 +21,17 @@ type rule struct {
 	// dependsOnTime says that a stalled machine can break it too. A finding
 	// then counts only if a second round repeats it.
 	dependsOnTime bool
+	// isGrave says that the rule is about lost work, a false result or a
+	// forbidden second run. A finding then fails the test the first time,
+	// unless it is doubtful.
+	isGrave bool
 }
 
 var rules = []rule{
-	{name: "every job ends", page: "docs/reference/delivery.md#guarantees", check: (*judge).checkEnd},
-	{name: "results are true", page: "docs/reference/jobs.md#results", check: (*judge).checkResults},
+	{name: "every job ends", page: "docs/reference/delivery.md#guarantees", check: (*judge).checkEnd, isGrave: true},
+	{name: "results are true", page: "docs/reference/jobs.md#results", check: (*judge).checkResults, isGrave: true},
 	{name: "nothing repeats without a cause", page: "docs/guide/workflows.md#save-a-step", check: (*judge).checkRepeats},
-	{name: "at most once", page: "docs/reference/workflows.md#at-most-once", check: (*judge).checkAtMostOnce},
+	{name: "at most once", page: "docs/reference/workflows.md#at-most-once", check: (*judge).checkAtMostOnce, isGrave: true},
 	{name: "one run at a time", page: "docs/operate/workers.md#timeouts-and-cancels", check: (*judge).checkOverlaps},
 	{name: "a failure is the job's own", page: "docs/reference/delivery.md#retries", check: (*judge).checkFailures},
 	{name: "a timeout is the job's own", page: "docs/guide/retries.md#stop-a-job-that-runs-too-long", check: (*judge).checkTimeouts, dependsOnTime: true},
@@ -53,7 +57,13 @@ type finding struct {
 	rule *rule
 	task *task // the one that was drawn, also for its child. It may be nil
 	text string
+	// isDoubtful says that a slow machine alone may have caused it.
+	isDoubtful bool
 }
+
+func (f *finding) doubtIf(mayBeSlowness bool) { f.isDoubtful = mayBeSlowness }
+
+func (f *finding) failsAtOnce() bool { return f.rule.isGrave && !f.isDoubtful }
 
 type judge struct {
 	*evidence
@@ -70,8 +80,9 @@ func (e *evidence) judge() []finding {
 	if e.language == celery {
 		rules = celeryRules
 	}
+	// A slow machine can make any program miss a deadline, or fail on one.
 	for _, text := range e.troubles {
-		j.findings = append(j.findings, finding{&rules[0], nil, text})
+		j.add(finding{rule: &rules[0], text: text, isDoubtful: true})
 	}
 	for i := range rules {
 		j.rule = &rules[i]
@@ -83,9 +94,15 @@ func (e *evidence) judge() []finding {
 	return j.findings
 }
 
-func (j *judge) accuse(b *job, format string, args ...any) {
+// add returns a pointer that is valid until the next call.
+func (j *judge) add(f finding) *finding {
+	j.findings = append(j.findings, f)
+	return &j.findings[len(j.findings)-1]
+}
+
+func (j *judge) accuse(b *job, format string, args ...any) *finding {
 	drawn, _, _ := strings.Cut(b.Label, "-")
-	j.findings = append(j.findings, finding{j.rule, j.plan.taskOf(drawn), fmt.Sprintf("job %s (%s): ", b.ID, b.Label) + fmt.Sprintf(format, args...)})
+	return j.add(finding{rule: j.rule, task: j.plan.taskOf(drawn), text: fmt.Sprintf("job %s (%s): ", b.ID, b.Label) + fmt.Sprintf(format, args...)})
 }
 
 func (j *judge) eventsOf(b *job, what string) diary {
@@ -168,12 +185,13 @@ func (j *judge) checkEnd(b *job) {
 			j.accuse(b, "the broker does not know it")
 		}
 	default:
-		j.accuse(b, "it is still %s: held %+v, error %q", b.State, b.Held, b.Error)
+		j.accuse(b, "it is still %s: held %+v, error %q", b.State, b.Held, b.Error).doubtIf(j.isCutOff)
 	}
 	for _, cancel := range j.eventsOf(b, "cancel").named(api.JobCancelled) {
 		for _, r := range b.runs {
 			if r.diary[0].line > cancel.line && !j.isVoid(r) {
-				j.accuse(b, "it starts in line %d, after it was cancelled", r.diary[0].line)
+				// A slow worker may have received the job before the cancel.
+				j.accuse(b, "it starts in line %d, after it was cancelled", r.diary[0].line).doubtIf(true)
 			}
 		}
 	}
@@ -232,7 +250,9 @@ func (j *judge) checkResults(b *job) {
 		// A dead workflow can still be cancelled.
 		isRightState := e.Name == b.State || e.Name == api.JobDead && b.State == api.JobCancelled
 		if !isRightState || b.Result != nil && !strings.HasPrefix(*b.Result, e.Text+" ") {
-			j.accuse(b, "it is %s, but its caller was told %s %q", b.State, e.Name, e.Text)
+			// A slow caller may record the old leader's answer after a
+			// promotion.
+			j.accuse(b, "it is %s, but its caller was told %s %q", b.State, e.Name, e.Text).doubtIf(j.disturbance.losesData)
 		}
 	}
 }
@@ -300,6 +320,9 @@ func firstLine(text string) string {
 }
 
 func (j *judge) checkAtMostOnce(b *job) {
+	// A slow worker may start a job of the old leader after a promotion. The
+	// new leader knows nothing of that run.
+	mayBeStale := j.disturbance.losesData
 	events := j.family(b)
 	for i, r := range b.runs {
 		// These failures are documented to repeat the task.
@@ -307,7 +330,7 @@ func (j *judge) checkAtMostOnce(b *job) {
 			r.has("fail") && slices.Contains([]string{"later", "release"}, b.task.op("main").Fail)
 		isLost := j.disturbance.losesData && r.diary[0].line < j.healed.line
 		if b.task.Options["at_most_once"] != nil && i < len(b.runs)-1 && !mayRepeat && !isLost && r.has("begin") {
-			j.accuse(b, "the task runs again in line %d", b.runs[i+1].diary[0].line)
+			j.accuse(b, "the task runs again in line %d", b.runs[i+1].diary[0].line).doubtIf(mayBeStale)
 		}
 		for _, e := range r.all("failed") {
 			own := events.named(e.Name).where(func(other event) bool { return other.line < e.line && other.Label == e.Label })
@@ -324,7 +347,7 @@ func (j *judge) checkAtMostOnce(b *job) {
 	for i, e := range begins {
 		isLost := i > 0 && j.disturbance.losesData && begins[i-1].line > j.disturbed.line && j.runs[begins[i-1].Run].diary[0].line < j.healed.line
 		if i > 0 && b.task.op("main").Options["at_most_once"] != nil && j.runs[e.Run].job == b && e.Label == begins[i-1].Label && !isLost {
-			j.accuse(b, "the step runs again in line %d", e.line)
+			j.accuse(b, "the step runs again in line %d", e.line).doubtIf(mayBeStale)
 		}
 	}
 }

@@ -13,7 +13,7 @@ import (
 // and the subscriber s has made some calls. A call is a list of words such as
 // "handled:k.0", and has begun each event that it names. The word "dead:k.0"
 // stands alone.
-func plantedEvidence(features feature, calls string) *evidence {
+func plantedEvidence(features feature, calls string, edits ...edit) *evidence {
 	p := &plan{Name: firstPlan, App: fields{"name": "shop"}, Worker: fields{"lease": longLease}}
 	p.Topic = newTopic(gateOpen, map[string]row{"s": {features}})
 	e := &evidence{plan: p, launched: []*plan{p}}
@@ -45,7 +45,7 @@ func plantedEvidence(features feature, calls string) *evidence {
 			add(end)
 		}
 	}
-	return e
+	return edited(e, edits)
 }
 
 // Goal: the rules for subscribers find the faults that they are for, and accept

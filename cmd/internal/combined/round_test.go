@@ -77,8 +77,8 @@ func play(t *testing.T, dir string, a application) *evidence {
 	r.mark(gateHealed)
 	r.publishRaw(rawEvents(), gateHealed)
 
-	stuck := r.awaitEnd(publisher)
-	e := &evidence{application: a, plan: r.plan, launched: r.launched, logs: map[string]string{}}
+	isCutOff, stuck := r.awaitEnd(publisher)
+	e := &evidence{application: a, plan: r.plan, launched: r.launched, logs: map[string]string{}, isCutOff: isCutOff}
 	e.troubles = append(r.stopWorkers(publisher), stuck...)
 	if a.language == celery {
 		e.jobs = r.readTasks()
@@ -234,8 +234,9 @@ func (r *round) isIdle() bool {
 }
 
 // awaitEnd waits until all is done, or nothing has happened for so long that
-// the judge may call it stuck.
-func (r *round) awaitEnd(publisher *process) (troubles []string) {
+// the judge may call it stuck. A round that is still making progress at its
+// deadline is cut off.
+func (r *round) awaitEnd(publisher *process) (isCutOff bool, troubles []string) {
 	begin, lastChange, size := time.Now(), time.Now(), 0
 	for time.Since(lastChange) < patience && time.Since(begin) < 5*patience {
 		// A job that ends between the questions to two queues may start
@@ -244,7 +245,7 @@ func (r *round) awaitEnd(publisher *process) (troubles []string) {
 			r.retireOldWorkers()
 			// The last event may have started a job.
 			if r.hasSettledEvents() && r.isIdle() {
-				return nil
+				return false, nil
 			}
 		}
 		r.operateTopic()
@@ -253,10 +254,11 @@ func (r *round) awaitEnd(publisher *process) (troubles []string) {
 			lastChange, size = time.Now(), int(info.Size())
 		}
 	}
+	isCutOff = time.Since(lastChange) < patience
 	if !r.hasSettledEvents() {
-		return []string{"a subscriber is missing, or has not settled all events"}
+		return isCutOff, []string{"a subscriber is missing, or has not settled all events"}
 	}
-	return nil
+	return isCutOff, nil
 }
 
 // retireOldWorkers ends a rolling deploy. An old worker could otherwise go on
