@@ -5,9 +5,8 @@ The variables PGHOST, PGUSER and so on name the database.
 
 from dataclasses import dataclass
 
-import psycopg
-
 import mortarmq
+import psycopg
 
 TABLE = """CREATE TABLE IF NOT EXISTS orders (
     position bigserial, id text PRIMARY KEY, customer text, number int,

@@ -29,7 +29,8 @@ def publish() -> None:
     for n in range(EVENTS):
         customer, cents = f"c{n % CUSTOMERS}", -1 if n in POISON else 1990
         lines.append(
-            f"{customer}|" + json.dumps(dict(customer=customer, number=n, cents=cents))
+            f"{customer}|"
+            + json.dumps({"customer": customer, "number": n, "cents": cents})
         )
     command = ["mortarmq", "pub", "orders", "--key-separator", "|"]
     subprocess.run(command, env=site.env, input="\n".join(lines).encode(), check=True)
