@@ -462,3 +462,18 @@ def test_a_simulation_varies_boundaries_and_repeats_events(flaw):
         return
     with pytest.raises(SimulationFailure, match={"boundaries": "batch of 1 for"}.get(flaw)):
         app.simulate(scenario, without=["order"] * (flaw == "repeats"))
+
+
+def test_the_cancel_of_one_event_spares_its_batch(mortarmq_broker):
+    cancelled = []
+
+    def cancel_first(values, events):
+        call = connection_of(app.client).backend().call
+        query = {"group": store.name}
+        block_on(call("orders", "DELETE", f"/jobs/{current_job().id}", query))
+        time.sleep(1)  # the lease is renewed meanwhile
+        cancelled.append(current_job().cancelled)
+
+    app, _, store, calls = warehouse(cancel_first, count=3)
+    drain(app, store, lease="1s")
+    assert (calls[0], cancelled[0]) == ([0, 1, 2], False)

@@ -8,7 +8,9 @@ from conftest import until
 
 import mortarmq
 from mortarmq import App, Event, PublishManyError, current_job
+from mortarmq._loop import Reply
 from mortarmq._queues.publisher import Publisher
+from mortarmq._transport.http import Http
 
 
 @pytest.fixture(params=["blocking", "asyncio"])
@@ -130,3 +132,32 @@ def test_mistakes():
         with pytest.raises(PublishManyError, match="its own id"):
             mail.options(id="one").publish_many(["anna", "bert"])
         assert not t.jobs
+
+
+def test_an_interrupt_during_the_wait_is_raised(mortarmq_broker, monkeypatch):
+    def interrupt(reply):
+        monkeypatch.undo()
+        reply.abandoned = True
+        raise mortarmq.SoftTimeout
+
+    async def never_post(self, batch):
+        await asyncio.sleep(0.2)
+        raise mortarmq.InvalidError("too late")
+
+    numbers = App().topic("numbers", int)
+    numbers.publish(0)
+    monkeypatch.setattr(Publisher, "_post_batch", never_post)
+    monkeypatch.setattr(Reply, "wait", interrupt)
+    with pytest.raises(mortarmq.SoftTimeout):
+        numbers.publish_many(range(3))
+
+
+def test_the_rejection_of_a_retry_leaves_items_unknown(mortarmq_broker, publish_many, monkeypatch):
+    async def lose_and_reject(self, *_, on_unknown, **__):
+        on_unknown()
+        raise mortarmq.AuthError("the token has expired")
+
+    monkeypatch.setattr(Http, "request", lose_and_reject)
+    with pytest.raises(PublishManyError, match="expired") as raised:
+        publish_many(App().topic("numbers", int), [7])
+    assert (raised.value.stored, raised.value.unknown) == (0, [0])

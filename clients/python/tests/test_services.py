@@ -5,6 +5,7 @@ import enum
 import logging
 import re
 import threading
+import typing
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, Literal
@@ -18,6 +19,7 @@ import mortarmq
 from mortarmq import App, current_job
 from mortarmq._loop import block_on, wait_for_courier
 from mortarmq._queues.connection import connection_of
+from mortarmq._worker.own_workers import OwnWorkers
 
 
 class Paid(pydantic.BaseModel):
@@ -361,3 +363,34 @@ def test_bad_options():
     for options in {"former_names": ["shop"]}, {"name": "a", "former_names": "shop"}:
         with pytest.raises((TypeError, ValueError), match="former_names"):
             App(**options)
+
+
+def test_a_generic_type_gets_no_warning_about_its_kinds(caplog):
+    Kind = typing.TypeVar("Kind")
+
+    class Envelope(pydantic.BaseModel, typing.Generic[Kind]):
+        type: Kind
+
+    app = App()
+    orders = app.topic("orders", Envelope[typing.Literal["paid"]])
+    orders.subscriber("shipping", start="latest", ignore_unknown="type")(print)
+    app.worker()
+    assert not caplog.messages
+
+
+def test_a_workers_start_does_not_reorder_publishes():
+    workers, worker, order = OwnWorkers(print), OwnWorkers(print), []
+    workers.on_made(worker)
+
+    async def publish(name):
+        await workers.let_start()
+        order.append(name)
+
+    async def start():
+        workers.on_start(worker, {})
+
+    async def main():
+        await asyncio.gather(publish("first"), start(), publish("second"))
+
+    asyncio.run(main())
+    assert order == ["first", "second"]

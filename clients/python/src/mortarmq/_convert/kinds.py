@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import enum
 from types import NoneType, UnionType
-from typing import Annotated, Any, Literal, Union, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Literal, TypeVar, Union, get_args, get_origin, get_type_hints
 
 from .._strict import Strictness
 from .schema import schema_of
@@ -82,6 +82,8 @@ def _kinds_by_field(member: Any) -> dict[str, set[object]] | None:
     except (NameError, TypeError):
         return None
     if not hints or "root" in hints:  # a RootModel only wraps another type
+        return None
+    if any(isinstance(hint, TypeVar) for hint in hints.values()):  # it hides the field's type
         return None
     names = record.fields if record else {name: name for name in hints}
     values = {key: _listed_values(hints.get(name)) for key, name in names.items()}

@@ -326,9 +326,22 @@ class Publisher:
         body = b"\n".join(publish.line for publish in batch)
         left = self._deadline(batch[0]) - time.monotonic()
         tried, batch[0].tried = [batch[0].tried] if batch[0].tried else [], None
-        answer = await self._post(
-            "/batch", body=body, timeout=left, items=[len(batch)], create=True, tried=tried
-        )
+        lost_responses = [publish for publish in batch if publish.unknown]
+        try:
+            answer = await self._post(
+                "/batch",
+                body=body,
+                timeout=left,
+                items=[len(batch)],
+                create=True,
+                tried=tried,
+                on_unknown=lambda: lost_responses.append(batch[0]),
+            )
+        except MortarMQError as error:
+            # The rejection of a retry, as for an expired token, says nothing about earlier tries.
+            if lost_responses and not isinstance(error, UnavailableError):
+                error.outcome_unknown = True
+            raise
         if answer["failed"] < len(batch):
             self._served = time.monotonic()
         return [error_of(item["error"]) if "error" in item else item for item in answer["items"]]

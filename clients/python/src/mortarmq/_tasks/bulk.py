@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import re
 from collections import deque
-from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Mapping
+from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Future
 from functools import partial
 from typing import Any, TypeAlias, TypeVar
@@ -31,20 +31,34 @@ _ABOUT_REQUEST = re.compile(r"message \d+: (.*); none was published")
 def publish_many(items: Iterable[T], describe: Describe) -> int:
     _check_items(items)
     with contextlib.closing(_Window()) as window:
-        try:
-            for item in items:
-                window.submit(*describe(item), Future())
-                while reply := window.reply_to_await():
-                    with contextlib.suppress(Exception):  # the window reads it from the future
-                        reply.wait()
-                if window.has_failed():
-                    break
-        except Exception as error:
-            window.stop(error)
-        while reply := window.reply_to_await(is_last=True):
-            with contextlib.suppress(Exception):
-                reply.wait()
+        for _ in _submit_each(window, items, describe):
+            _wait_for_room(window)
+        _wait_for_room(window, is_last=True)
         return window.result()
+
+
+def _submit_each(window: _Window, items: Iterable[T], describe: Describe) -> Iterator[None]:
+    """Yield after each item, until the iterable or a publish has failed."""
+    try:
+        for item in items:
+            window.submit(*describe(item), Future())
+            yield
+            if window.has_failed():
+                return
+    except Exception as error:
+        window.stop(error)
+
+
+def _wait_for_room(window: _Window, is_last: bool = False) -> None:
+    while reply := window.reply_to_await(is_last):
+        try:
+            reply.wait()
+        except Exception as error:
+            # The window reads a publish's own error from the future. Any other error, such as
+            # SoftTimeout, has abandoned the publish, so the counts would be false from here on.
+            assert isinstance(reply.future, Future)
+            if not reply.future.done() or reply.future.exception() is not error:
+                raise
 
 
 async def apublish_many(items: Iterable[T] | AsyncIterable[T], describe: Describe) -> int:

@@ -311,6 +311,8 @@ class BatchLeases(Leases):
         first: dict[Lease, MortarMQError] = {}
         for (lease, index), error in zip(events, errors, strict=True):
             batch = self._batches.get(lease.job)
+            if batch and error and error.code == "JOB_CANCELLED":
+                continue  # its lease is renewed, and the other events must not be interrupted
             # An event may have left its batch, and been settled, while the request was in flight.
             if error and (not batch or index in batch.undecided()):
                 first.setdefault(lease, error)

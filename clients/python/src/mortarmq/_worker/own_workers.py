@@ -20,6 +20,7 @@ class OwnWorkers:
         self._prepare_next_publish = prepare_next_publish
         self._unstarted: weakref.WeakSet[object] = weakref.WeakSet()
         self._started: dict[object, list[str]] = {}
+        self._yielding: list[None] = []  # counts the calls in `let_start`; `append` needs no lock
 
     def on_made(self, worker: object) -> None:
         self._unstarted.add(worker)
@@ -39,5 +40,10 @@ class OwnWorkers:
 
     async def let_start(self) -> None:
         """Let a worker begin if the caller has just passed its `run_async` to `create_task`."""
-        if self._unstarted:
-            await asyncio.sleep(0)
+        # A later publish yields too, or else it would overtake one that is waiting here.
+        if self._unstarted or self._yielding:
+            self._yielding.append(None)
+            try:
+                await asyncio.sleep(0)
+            finally:
+                self._yielding.pop()
