@@ -1,8 +1,11 @@
 // Publishing from an iterable.
 import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer } from "node:http";
+import type { AddressInfo } from "node:net";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { PublishManyError } from "mortarmq";
+import { App, PublishManyError } from "mortarmq";
 import { earliest, service } from "./events.js";
 import { newQueue, proxy, script, until } from "./helpers.js";
 
@@ -89,4 +92,17 @@ test("items whose response is lost are unknown, and an endless iterable is left"
   assert.ok(error instanceof PublishManyError);
   const { stored, alsoStored, unknown } = error;
   assert.deepEqual([stored, alsoStored, unknown[0], unknown.length], [1000, [], 1000, 1000]);
+});
+
+test("the rejection of a retry leaves the items of the lost try unknown", async (t) => {
+  let tries = 0;
+  const server = createServer((request, response) => {
+    if (++tries === 1) request.resume().on("end", () => response.destroy());
+    else response.writeHead(403).end('{"code": "0020", "name": "NOT_PERMITTED", "message": "no"}');
+  }).listen(0, "127.0.0.1");
+  await once(server, "listening");
+  t.after(() => server.close().closeAllConnections());
+  const { port } = server.address() as AddressInfo;
+  const task = new App({ url: `http://127.0.0.1:${port}` }).task<{ id: number }, void>("t");
+  await assert.rejects(task.publishMany(range(2)), { stored: 0, unknown: [0, 1] });
 });

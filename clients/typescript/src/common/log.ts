@@ -41,6 +41,15 @@ export class Log {
     this.#write(message, (line) => (logger as Console)[level](line));
   }
 
+  /** Writes the library's own line at the info level. Standard output belongs to the program. */
+  inform(message: string): void {
+    if (this.#logger !== console && typeof this.#logger.info === "function") {
+      this.write("info", message);
+    } else {
+      this.#write(message, (line) => console.error("%s", line));
+    }
+  }
+
   warn(message: string): void {
     this.#write(message, (line) => this.#logger.warn(line));
   }

@@ -199,15 +199,18 @@ export class Publisher {
       const body = batch.map((entry) => entry.line).join("\n");
       const timeoutMillis = Math.max(this.#timeLeft(batch[0]!), 1000);
       let answer: Outcomes<Stored>;
+      let mayBeStored = batch.some((entry) => entry.outcomeUnknown);
       try {
         answer = await this.#transport.withQueue(this.#path, () =>
           this.#transport.call("POST", `${this.#path}/batch`, {
             expect: batch.length,
             body,
             timeoutMillis,
+            onUnknown: () => (mayBeStored = true),
           }),
         );
       } catch (error) {
+        if (mayBeStored && error instanceof Error) rejectedRetries.add(error);
         if (error instanceof InvalidError && batch.length > 1) {
           // The batch is too large for a proxy, or one malformed message refuses all. Only its own
           // caller is to fail.
@@ -272,4 +275,14 @@ export class Publisher {
     const unsent = unavailable(error, false);
     this.#waiting = this.#waiting.filter((entry) => this.#retries(entry, unsent));
   }
+}
+
+/** The errors of requests whose earlier try has lost its response. */
+const rejectedRetries = new WeakSet<object>();
+
+/** Reports whether a publish that has failed with this error may be stored all the same. */
+export function mayBeStoredDespite(error: unknown): boolean {
+  if (error instanceof UnavailableError) return error.outcomeUnknown;
+  // The rejection of a retry, as for an expired token, says nothing about earlier tries.
+  return error instanceof Error && rejectedRetries.has(error);
 }

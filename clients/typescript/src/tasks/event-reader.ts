@@ -113,8 +113,7 @@ export class EventReader {
     if (logged.has(kind) || logged.size === kindsMax) return;
     logged.add(kind);
     const limit = logged.size === kindsMax ? `. After these ${kindsMax}, no kind is logged` : "";
-    this.#log().write(
-      "info",
+    this.#log().inform(
       `it skips events of the kind ${JSON.stringify(kind)}, which the topic's schema does not ` +
         "list. If it needs a new kind, deploy subscribers before publishers. A replay brings " +
         `the skipped events back${limit}`,

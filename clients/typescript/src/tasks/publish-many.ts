@@ -1,8 +1,8 @@
 // Publishes the items of an iterable in their order, with bounded memory.
-import { invalid, MortarMQError, UnavailableError } from "../common/errors.js";
+import { invalid, MortarMQError } from "../common/errors.js";
 import { isError } from "../common/log.js";
 import { isPromise } from "../common/schema.js";
-import type { OnQueued } from "../queues/publisher.js";
+import { mayBeStoredDespite, type OnQueued } from "../queues/publisher.js";
 
 /** Four full requests: while one is in flight, the next ones are ready. */
 const itemsMax = 4000;
@@ -117,7 +117,7 @@ class Window {
       this.causes.push(error);
       // Middleware may have thrown after the broker has stored the item.
       await (stored ?? Promise.reject(error)).catch((refusal: unknown) =>
-        this.#unstored.set(index, refusal instanceof UnavailableError && refusal.outcomeUnknown),
+        this.#unstored.set(index, mayBeStoredDespite(refusal)),
       );
       end();
     };

@@ -263,7 +263,7 @@ export class Worker {
     } else if (notice.kind === "warning") {
       this.#log.warn(notice.message);
     } else if (notice.kind === "info") {
-      this.#log.write("info", notice.message);
+      this.#log.inform(notice.message);
     } else if (notice.kind === "error") {
       this.#log.error(notice.message, fromWire(notice.error, notice.error.status));
     } else if (notice.kind === "stopped") {
