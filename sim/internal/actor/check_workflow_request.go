@@ -293,7 +293,7 @@ func (m *workflowWatch) checkLimits(v machine.View, j *workflowJob, c *op.Workfl
 			case s.state != api.StepWaiting:
 			case s.chooses: // it may have a little more room
 				exceeds = exceeds && (isRefused || j.waitingSignals() > m.limits.signals*17/16)
-			case wants && !s.isOver(m.now):
+			case wants && !s.isOver(m.now) && !c.Question: // a plain wait never takes an answer by a question's id
 				exceeds = false
 			}
 		}
