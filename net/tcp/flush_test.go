@@ -29,7 +29,14 @@ func closedBehind(t *testing.T, size int) (n *Network, woken chan struct{}, sock
 		{Kind: net.RequestSend, Conn: ids[0], Data: make([]byte, size)},
 		{Kind: net.RequestClose, Conn: ids[0]},
 	})
-	return n, woken, sockets[0], func(d time.Duration) { elapsed.Add(int64(d)) }
+	c := n.lookup(ids[0])
+	return n, woken, sockets[0], func(d time.Duration) {
+		// The writer reads the clock and posts its progress under this lock. So
+		// no event that is posted later has the former time.
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		elapsed.Add(int64(d))
+	}
 }
 
 // Goal, invariant 5 of the contract: Close flushes for as long as the peer
@@ -51,6 +58,7 @@ func TestCloseFlushesToASlowReader(t *testing.T) {
 			}
 		}
 		pass(net.FlushMillis * time.Millisecond * 2 / 3)
+		n.Poll(nil, 1<<20) // drop the progress from before the clock's step
 	}
 	rest, err := io.Copy(io.Discard, socket)
 	if got += int(rest); err != nil || got != size {

@@ -203,12 +203,12 @@ const progressInterval = net.ProgressMillis * time.Millisecond / 2
 // progress. n is 0 if the only progress is that the peer has acknowledged bytes
 // from the socket's buffer.
 func (w *writer) recordWritten(n int) {
-	c, now := w.c, w.c.network.now()
+	c := w.c
 	if c.layer != nil {
 		c.extendLayerWrite()
 	}
 	c.mu.Lock()
-	w.lastMove = now
+	w.lastMove = c.network.now()
 	w.written += int64(n)
 	if !c.done {
 		c.queued -= n
