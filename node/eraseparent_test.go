@@ -186,3 +186,18 @@ func TestErasureNamesOnlyRealTrouble(t *testing.T) {
 		t.Fatalf("with a node that is down: %q", text)
 	}
 }
+
+// Goal: the dry run names the parent in which an erased child would fail.
+func TestDryRunNamesParentOfUnfinishedChild(t *testing.T) {
+	t.Parallel()
+	f := newErasable(t)
+	parent := f.startWith("", "1", api.Options{})
+	spawn := wire.WorkflowRequest{Action: wire.WorkflowSpawn, Flags: wire.FlagWorkflowSeal, Queue: []byte("kids")}
+	spawn.Children = []wire.Pub{{Key: []byte("other")}, {Key: []byte(personal)}, {Key: []byte(personal)}}
+	f.mustCall(parent, "set", spawn)
+	parentsOf := func(key string) string {
+		return strings.Join(f.plan(inspect.ReceiptOfKey([16]byte{1}, []byte(key), nil)).Parents, "; ")
+	}
+	f.equal(parentsOf(personal), "the workflow "+parent.id.String()+" in the queue q")
+	f.equal(parentsOf("absent"), "")
+}

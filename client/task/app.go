@@ -169,6 +169,7 @@ func (a *App) log() *slog.Logger { return cmp.Or(a.opt.Logger, slog.Default()) }
 func (a *App) currentName(task string) string { return cmp.Or(a.renamed.get(task), task) }
 
 func (a *App) wrapPublish(queue string, p Publisher) Publisher {
+	p = withHandlerKey(p)
 	for _, m := range slices.Backward(a.opt.Middleware) {
 		if m.Publish != nil {
 			p = withChangesKept(m, queue, p)

@@ -535,7 +535,7 @@ func (w *world) wantChunks(e *caseEvent, r caseReader) caseReader {
 
 // erase erases a key, and waits until that is complete.
 func (w *world) erase(ctx context.Context, queue string, e *caseEvent) error {
-	spec := api.ErasureSpec{Key: e.text, Topics: []string{queue}}
+	spec := api.ErasureSpec{Key: e.text, Topics: []string{queue}, Published: e.Published}
 	plan, err := w.c.PlanErasure(ctx, spec)
 	if err != nil {
 		return err

@@ -39,3 +39,23 @@ func TestJobCannotEraseItself(t *testing.T) {
 		t.Errorf("got %q, %v", result, err)
 	}
 }
+
+func TestPublishedJobCannotEraseItself(t *testing.T) {
+	ctx, conn := t.Context(), brokertest.Start(t).Client()
+	app, _ := newApp(conn, task.AppOptions{})
+	cleaning, closing := task.Define[task.None, task.None]("clean", task.Options{}), task.Define[task.None, task.None]("close", task.Options{})
+	working, stop := context.WithCancel(ctx)
+	var refusal error
+	cleaning.Handle(app, func(ctx context.Context, none task.None) (task.None, error) {
+		defer stop()
+		_, refusal = conn.Erase(ctx, api.ErasureSpec{Key: "anna", All: true, Published: api.PublishedErase})
+		return none, nil
+	})
+	closing.Handle(app, func(ctx context.Context, none task.None) (task.None, error) {
+		_, err := cleaning.Publish(ctx, app, none, task.PublishOptions{})
+		return none, err
+	})
+	must(closing.Publish(ctx, app, task.None{}, task.PublishOptions{Key: "anna"}))
+	_ = app.Work(working, client.WorkerOptions{})
+	wantText(t, refusal, "would erase itself")
+}

@@ -31,23 +31,24 @@ const (
 	dryRunKeep = 30 * time.Second
 )
 
-// erase begins an erasure, unless its dry run finds that it exceeds a limit.
+// erase begins an erasure, unless its dry run rejects it.
 func (h *handler) erase(w http.ResponseWriter, r *http.Request) {
-	receipt, f := h.readErasure(w, r)
+	q, f := h.readErasure(w, r)
 	if f == nil {
-		f = h.admitErasure(r, receipt)
+		f = h.admitErasure(r, q)
 	}
-	if e, ok := askIfValid(h, w, r, &params{failure: f}, operator.Erase{Receipt: receipt}); ok {
+	if e, ok := askIfValid(h, w, r, &params{failure: f}, operator.Erase{Receipt: q.Receipt}); ok {
 		reply(w, http.StatusOK, e)
 	}
 }
 
-func (h *handler) admitErasure(r *http.Request, receipt api.ErasureReceipt) *failure {
-	known, f := ask(r.Context(), h, inspect.Erasures{ID: receipt.ID})
+func (h *handler) admitErasure(r *http.Request, q inspect.PlanErasure) *failure {
+	known, f := ask(r.Context(), h, inspect.Erasures{ID: q.Receipt.ID})
 	if f != nil || len(known.Erasures) > 0 { // a repeated request needs no dry run
 		return f
 	}
-	plan, f := h.dryRun(r, inspect.PlanErasure{Receipt: receipt, IsQuick: true})
+	q.IsQuick = true
+	plan, f := h.dryRun(r, q)
 	if f == nil && plan.Refusal != "" {
 		return newFailure(wire.CodeQuotaExceeded, plan.Refusal)
 	}
@@ -56,9 +57,9 @@ func (h *handler) admitErasure(r *http.Request, receipt api.ErasureReceipt) *fai
 
 func (h *handler) erasurePlan(w http.ResponseWriter, r *http.Request) {
 	var plan api.ErasurePlan
-	receipt, f := h.readErasure(w, r)
+	q, f := h.readErasure(w, r)
 	if f == nil {
-		plan, f = h.dryRun(r, inspect.PlanErasure{Receipt: receipt})
+		plan, f = h.dryRun(r, q)
 	}
 	if f != nil {
 		f.reply(w)
@@ -67,29 +68,32 @@ func (h *handler) erasurePlan(w http.ResponseWriter, r *http.Request) {
 	reply(w, http.StatusOK, plan)
 }
 
-// readErasure turns the body of r into a receipt, and checks the caller's
-// permissions. The key goes no further than this function.
-func (h *handler) readErasure(w http.ResponseWriter, r *http.Request) (receipt api.ErasureReceipt, _ *failure) {
+// readErasure turns the body of r into a dry run with its receipt, and checks
+// the caller's permissions. The key goes no further than this function.
+func (h *handler) readErasure(w http.ResponseWriter, r *http.Request) (q inspect.PlanErasure, _ *failure) {
 	var spec api.ErasureSpec
 	if f := readBody(w, r, &spec, `{"key": "cust-17", "topics": ["orders"]}`); f != nil {
-		return receipt, f
+		return q, f
 	}
 	if r.URL.RawQuery != "" {
-		return receipt, badRequest("this path takes no parameters: put everything into the body")
+		return q, badRequest("this path takes no parameters: put everything into the body")
 	}
 	key, err := checkErasure(&spec)
 	if err != nil {
-		return receipt, badRequest("%v", err)
+		return q, badRequest("%v", err)
 	}
 	id, f := parseErasureID(cmp.Or(spec.ID, endpoint.NewErasureID()))
 	if f != nil {
-		return receipt, f
+		return q, f
 	}
-	auditBody(w, fmt.Sprintf(" id=%x all=%t topics=%.255q job=%s", id, spec.All, spec.Topics, spec.Job))
+	auditBody(w, fmt.Sprintf(" id=%x all=%t topics=%.255q job=%s published=%s", id, spec.All, spec.Topics, spec.Job, spec.Published))
 	if spec.Job != "" {
-		return inspect.ReceiptOfJob(id, spec.Topics[0], spec.Job), h.checkMayErase(r, &spec)
+		q.Receipt = inspect.ReceiptOfJob(id, spec.Topics[0], spec.Job)
+	} else {
+		q.Receipt = inspect.ReceiptOfKey(id, key, spec.Topics)
 	}
-	return inspect.ReceiptOfKey(id, key, spec.Topics), h.checkMayErase(r, &spec)
+	q.Receipt.ErasesPublished, q.KeepsPublished = spec.Published == api.PublishedErase, spec.Published == api.PublishedKeep
+	return q, h.checkMayErase(r, &spec)
 }
 
 // checkErasure returns the bytes of the key, or an error if s is invalid. No
@@ -102,6 +106,10 @@ func checkErasure(s *api.ErasureSpec) (key []byte, err error) {
 	case s.KeyEncoding == "" && strings.ContainsRune(s.Key, utf8.RuneError):
 		// JSON turns invalid bytes into U+FFFD, which would mean another key.
 		return nil, errors.New("the key is not valid text: send it in base64")
+	case !slices.Contains([]string{"", api.PublishedErase, api.PublishedKeep}, s.Published):
+		return nil, errors.New(`the option published is "erase" or "keep"`)
+	case s.Job != "" && s.Published != "":
+		return nil, errors.New("the option published needs a key, because the erasure of a job does not find what its handler has published")
 	case s.Job != "" && (len(key) > 0 || s.All || len(s.Topics) != 1):
 		return nil, errors.New("to erase a job, name its queue as the only topic, and no key")
 	case s.Job != "":
@@ -186,7 +194,7 @@ func (d *dryRuns) forget(subject string, run *dryRun) {
 
 func (h *handler) dryRun(r *http.Request, q inspect.PlanErasure) (none api.ErasurePlan, _ *failure) {
 	ctx := context.WithValue(context.Background(), scopeKey{}, scopeOf(r.Context()))
-	subject := fmt.Sprintf("%s %s %q %t", q.Receipt.KeyDigest, q.Receipt.Job, q.Receipt.Topics, q.IsQuick)
+	subject := fmt.Sprintf("%s %s %q %t %t %t", q.Receipt.KeyDigest, q.Receipt.Job, q.Receipt.Topics, q.Receipt.ErasesPublished, q.KeepsPublished, q.IsQuick)
 	if login := h.login(r); login != nil {
 		subject += login.Name // the plan has only the topics that the user may see
 	}

@@ -124,7 +124,7 @@ type erasureTable struct {
 	// the sequence 0, is a partition's last record at the erasure's beginning.
 	// It is stored at the next append. A mark adds one record to the erasure,
 	// whatever its tags, and its value is 1 once that is removed. The rows of
-	// topic 0 have the tags of the erasure's key, one for each of its topics.
+	// topic 0 have the tags of the erasure's key in each of its topics.
 	places rowsOf[placeRow]
 	// bridges has the link of each erased result or history event, so that its
 	// chain still leads to its older neighbours. Its keys have the number 0.
@@ -235,14 +235,14 @@ func (m *Machine) beginErasure(r *op.Receipt) Erasure {
 
 	var tags []op.OwnerTag
 	for _, name := range r.Topics {
-		tags = append(tags, r.Key.In(op.DigestTopic(name)))
+		tags = r.AppendTags(tags, op.DigestTopic(name))
 		if topic, ok := v.TopicByName([]byte(name)); ok {
 			m.eraseRules(&e, topic.ID)
 		}
 	}
 	for pair := 0; len(r.Topics) == 0 && pair < len(m.topics.pairs); pair++ {
 		if topic := m.topics.pairs[pair]; topic != nil {
-			tags = append(tags, r.Key.In(topic.digest))
+			tags = r.AppendTags(tags, topic.digest)
 			m.eraseRules(&e, sourceID(pair))
 		}
 	}

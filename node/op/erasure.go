@@ -18,34 +18,49 @@ const (
 //	     0   16 id
 //	    16    8 time of the request, Unix ms
 //	    24    8 key
-//	    32      job and topics, with a zero byte between each two
+//	    32    1 1 if it erases what the key's handlers have published, or else 0
+//	    33      job and topics, with a zero byte between each two
 type Receipt struct {
 	ID     [16]byte
 	Begun  uint64
 	Key    KeyDigest
 	Job    string   // the job's id; empty if Key counts
 	Topics []string // none stands for all; the job's queue
+	// ErasesPublished adds the messages that have Key as their handler key.
+	ErasesPublished bool
 }
 
-const receiptFixed = 32
+const receiptFixed = 33
+
+// AppendTags appends the tags that r erases in one of its topics.
+func (r *Receipt) AppendTags(tags []OwnerTag, topic TopicDigest) []OwnerTag {
+	if r.ErasesPublished {
+		tags = append(tags, r.Key.AsHandlerKey().In(topic))
+	}
+	return append(tags, r.Key.In(topic))
+}
 
 // Append appends the encoding of r to b.
 func (r *Receipt) Append(b []byte) []byte {
-	be := binary.BigEndian
-	b = append(be.AppendUint64(be.AppendUint64(append(b, r.ID[:]...), r.Begun), uint64(r.Key)), r.Job...)
+	be, published := binary.BigEndian, byte(0)
+	if r.ErasesPublished {
+		published = 1
+	}
+	b = be.AppendUint64(be.AppendUint64(append(b, r.ID[:]...), r.Begun), uint64(r.Key))
+	b = append(append(b, published), r.Job...)
 	for _, name := range r.Topics {
 		b = append(append(b, 0), name...)
 	}
 	return b
 }
 
-// DecodeReceipt decodes all of b. It returns nil if b is too short.
+// DecodeReceipt decodes all of b. It returns nil unless b is valid.
 func DecodeReceipt(b []byte) *Receipt {
-	if len(b) < receiptFixed {
+	if len(b) < receiptFixed || b[32] > 1 {
 		return nil
 	}
 	be, texts := binary.BigEndian, strings.Split(string(b[receiptFixed:]), "\x00")
-	return &Receipt{ID: [16]byte(b), Begun: be.Uint64(b[16:]), Key: KeyDigest(be.Uint64(b[24:])), Job: texts[0], Topics: texts[1:]}
+	return &Receipt{ID: [16]byte(b), Begun: be.Uint64(b[16:]), Key: KeyDigest(be.Uint64(b[24:])), ErasesPublished: b[32] == 1, Job: texts[0], Topics: texts[1:]}
 }
 
 // EraseAction is what an op of KindErase does.

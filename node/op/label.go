@@ -112,8 +112,10 @@ func IsHook(h []byte) bool { return len(WithoutLabel(h)) < len(h) && h[3]%2 == 1
 func LabelOf(topic TopicDigest, key, headers []byte) Label {
 	l, _ := CutLabel(headers)
 	if len(key) > 0 {
-		l.Own = DigestKey(key).In(topic)
+		l.Own = TagOf(topic, key, headers)
 		l.Root = cmp.Or(l.Root, l.Own)
+	} else if l.Own == 0 {
+		l.Own = TagOf(topic, key, headers)
 	}
 	return l
 }

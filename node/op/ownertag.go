@@ -25,7 +25,6 @@ type (
 // The salts are the same in all clusters, so that an erasure also applies to
 // any restored backup. Digests are stored, so the salts must never change.
 const (
-	saltOfKeys   = "mortarmq key\x00"
 	saltOfTopics = "mortarmq topic\x00"
 	saltOfUsers  = "mortarmq user\x00"
 )
@@ -38,7 +37,7 @@ func digest[T string | []byte](salt string, text T) uint64 {
 }
 
 // DigestKey returns the digest of a key.
-func DigestKey(key []byte) KeyDigest { return KeyDigest(digest(saltOfKeys, key)) }
+func DigestKey(key []byte) KeyDigest { return KeyDigest(digest(wire.SaltOfKeys, key)) }
 
 // DigestTopic returns the digest of a topic's name. NAME.dlq uses that of NAME.
 func DigestTopic(name string) TopicDigest { return TopicDigest(digest(saltOfTopics, name)) }
@@ -63,8 +62,26 @@ func (k KeyDigest) In(topic TopicDigest) OwnerTag {
 	return OwnerTag(a ^ b ^ c ^ d)
 }
 
-// OwnerTags say whose content a job is. Either both are 0, or neither.
+// AsHandlerKey returns the digest that stands for the messages which handlers
+// of the key k have published without a key. They have tags of their own,
+// because an erasure takes them only if its caller has asked for that.
+func (k KeyDigest) AsHandlerKey() KeyDigest { return ^k }
+
+// TagOf returns the tag that a message has of itself in a topic: that of its
+// key, or else that of its handler key, or else 0.
+func TagOf(topic TopicDigest, key []byte, headers wire.Headers) OwnerTag {
+	if len(key) > 0 {
+		return DigestKey(key).In(topic)
+	}
+	if digest, ok := headers.HandlerKey(); ok {
+		return KeyDigest(digest).AsHandlerKey().In(topic)
+	}
+	return 0
+}
+
+// OwnerTags say whose content a job is. If neither the job nor an ancestor has
+// a key, Root is 0, and Own is 0 or the tag of a handler key.
 type OwnerTags struct {
 	Own  OwnerTag // of the job's key, or else of its nearest ancestor with a key
-	Root OwnerTag // of its highest ancestor with a key, or else the same as Own
+	Root OwnerTag // of its highest ancestor with a key, or else of its own key
 }

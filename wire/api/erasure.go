@@ -11,6 +11,12 @@ const (
 	ErasureComplete = "complete"
 )
 
+// The values of ErasureSpec.Published.
+const (
+	PublishedErase = "erase"
+	PublishedKeep  = "keep"
+)
+
 // ErasureSpec asks for an erasure, or for its dry run. It has either a key with
 // Topics or All, or a job with its queue as the only topic.
 type ErasureSpec struct {
@@ -24,6 +30,10 @@ type ErasureSpec struct {
 	// Topics are the topics in which the key is meant. All means every topic.
 	Topics []string `json:"topics,omitempty" max:"64"`
 	All    bool     `json:"all,omitempty"`
+	// Published says what happens to the jobs and events that the key's handlers
+	// have published without a key. If it is empty and the topics have any, the
+	// request is rejected.
+	Published string `json:"published,omitempty"`
 }
 
 // ErasureReceipt says what an erasure erases, without the key itself. It is all
@@ -38,6 +48,8 @@ type ErasureReceipt struct {
 	Topics []string `json:"topics,omitempty"`
 	// Job is the id of the job that is erased instead of a key.
 	Job string `json:"job,omitempty"`
+	// ErasesPublished says that the request has chosen PublishedErase.
+	ErasesPublished bool `json:"erases_published,omitempty"`
 	// BegunMs is when the erasure was first begun, in Unix milliseconds.
 	BegunMs uint64 `json:"begun_ms,omitempty"`
 }
@@ -80,6 +92,9 @@ type ErasurePlan struct {
 	// WaitsFor names up to ten workflows that are not erased, but still need
 	// the outcome of an erased child. The erasure would wait for them.
 	WaitsFor []string `json:"waits_for,omitempty"`
+	// Parents names up to ten workflows that are not erased, and would get the
+	// failure of an unfinished child.
+	Parents []string `json:"parents,omitempty"`
 	// IsLowerBound says that the erasure would remove more, because there are
 	// too many jobs to follow to all their children and copies.
 	IsLowerBound bool `json:"lower_bound,omitempty"`

@@ -211,6 +211,15 @@ def test_a_key_is_limited_across_workers(site):
     until(lambda: notes()["began anna"] == 3)
 
 
+def test_an_erasure_finds_the_rest_of_a_chain(site):
+    site.worker()
+    first = site.app.signature("echo", ["anna@example.com"], headers={"mortarmq_key": "anna"})
+    assert outcome((first | site.app.signature("echo")).delay()) == "anna@example.com"
+    for choice, count in (("keep", 1), ("erase", 2)):
+        plan = site.client.plan_erasure(key="anna", topics=["celery"], published=choice)
+        assert plan["celery"]["messages"] == count
+
+
 def test_prefixes_keep_applications_apart(site):
     plain = site.new_app()
     prefixed = site.new_app(broker_transport_options={"global_keyprefix": "shop."})

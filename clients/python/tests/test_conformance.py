@@ -861,12 +861,13 @@ class World(contextlib.ExitStack):
     def do_clear_debt(self, key: str) -> None:
         self.main.clear_debt(key)
 
-    def do_erase(self, key: str, value: int | None = None) -> None:
+    def do_erase(self, key: str, value: int | None = None, published: Any = None) -> None:
         client, queue = self.app.client, self.main.name
-        plan = client.plan_erasure(key=key, topics=[queue])
+        what = {"key": key, "topics": [queue], "published": published}
+        plan = client.plan_erasure(**what)
         assert plan.get(queue, {}).get("messages", 0) == value
-        begun = client.erase(key=key, topics=[queue])
-        assert client.erase(key=key, topics=[queue], id=begun.id).id == begun.id
+        begun = client.erase(**what)
+        assert client.erase(**what, id=begun.id).id == begun.id
         ended = client.erasure(begun.id, wait=True)
         assert (ended.state, ended.removed["messages"]) == ("complete", value)
         assert ended in client.erasures()

@@ -1,5 +1,7 @@
 """A task cannot erase its own job."""
 
+import queue
+
 import pytest
 
 import mortarmq
@@ -16,7 +18,7 @@ def test_a_job_cannot_erase_itself(mortarmq_broker, mortarmq_client, form):
             {"key": "zoë".encode(), "topics": ["accounts"]},
             {"job": job.id, "topics": ["accounts"]},
         ):
-            with pytest.raises(mortarmq.InvalidError, match=r"erase itself.*without the key"):
+            with pytest.raises(mortarmq.InvalidError, match=r"erase itself.*another key"):
                 mortarmq_client.erase(**own)
         assert not mortarmq_client.erasures()
         mortarmq_client.plan_erasure(key="zoë", topics="all")
@@ -39,3 +41,22 @@ def test_a_job_cannot_erase_itself(mortarmq_broker, mortarmq_client, form):
     job = task.options(key="zoë").publish()
     with app.worker():
         assert job.result(timeout=10) == "cleaned"
+
+
+def test_a_published_job_cannot_erase_itself(mortarmq_broker, mortarmq_client):
+    app = mortarmq.App(mortarmq_broker.url)
+
+    @app.task("clean", attempts=1)
+    def clean():
+        with pytest.raises(mortarmq.InvalidError, match="erase itself"):
+            mortarmq_client.erase(key="zoë", topics="all", published="erase")
+        return mortarmq_client.erase(key="zoë", topics="all", published="keep").state
+
+    @app.task("close")
+    def close():
+        published.put(clean.publish())
+
+    published = queue.SimpleQueue()
+    with app.worker():
+        close.options(key="zoë").publish()
+        assert published.get(timeout=10).result(timeout=10) == "removing"

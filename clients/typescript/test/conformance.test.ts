@@ -242,7 +242,7 @@ class World implements Surroundings {
         return this.#main.clearDebt(e.subject);
       case "erase": {
         const { client } = this.#app;
-        const options = { key: e.subject, topics: [this.#main.name] };
+        const options = { key: e.subject, topics: [this.#main.name], published: e.published };
         assert.equal((await client.planErasure(options))[this.#main.name]?.messages ?? 0, e.value);
         const { id } = await client.erase(options);
         assert.equal((await client.erase({ ...options, id })).id, id);

@@ -13,7 +13,7 @@ for (const form of ["without job", "with job", "in a step"]) {
     const app = new App({ url: broker.url, defaults: { queue, attempts: 1 } });
     const erase = async (id?: string) => {
       await client.planErasure({ key, topics: "all" });
-      const refusal = /erase itself.*without the key/;
+      const refusal = /erase itself.*another key/;
       await assert.rejects(client.erase({ key, topics: "all" }), refusal);
       await assert.rejects(client.erase({ key: Buffer.from(key), topics: [queue] }), refusal);
       if (id) await assert.rejects(client.erase({ job: id, topics: [queue] }), refusal);
@@ -32,6 +32,18 @@ for (const form of ["without job", "with job", "in a step"]) {
     assert.equal(await (await close.publish({}, { key })).result(), "cleaned");
   });
 }
+
+test("a job that a handler has published cannot erase itself", async (t) => {
+  const app = new App({ url: broker.url, defaults: { queue: newQueue().name, attempts: 1 } });
+  const { promise: cleaned, resolve } = Promise.withResolvers<unknown>();
+  const erase = () => client.erase({ key: "carl", topics: "all", published: "erase" });
+  const clean = app.task("clean", {}, (_: object) => erase().then(resolve, resolve));
+  const close = app.task("close", {}, async (_: object) => void (await clean.publish({})));
+  const worker = app.work(undefined, { signals: false });
+  t.after(() => worker.close({ grace: 0 }));
+  await close.publish({}, { key: "carl" });
+  assert.match(String(await cleaned), /erase itself/);
+});
 
 test("a job without the key erases a job that runs beside it", async (t) => {
   const app = new App({ url: broker.url, defaults: { queue: newQueue().name, attempts: 1 } });

@@ -30,7 +30,7 @@ func ReceiptOfJob(id [16]byte, queue, job string) api.ErasureReceipt {
 }
 
 func receiptOf(r *op.Receipt) api.ErasureReceipt {
-	a := api.ErasureReceipt{ID: hex.EncodeToString(r.ID[:]), Topics: slices.Clone(r.Topics), Job: r.Job, BegunMs: r.Begun}
+	a := api.ErasureReceipt{ID: hex.EncodeToString(r.ID[:]), Topics: slices.Clone(r.Topics), Job: r.Job, ErasesPublished: r.ErasesPublished, BegunMs: r.Begun}
 	if r.Job == "" {
 		a.KeyDigest = fmt.Sprintf("%016x", uint64(r.Key))
 	}
@@ -63,7 +63,7 @@ func ParseReceipt(a api.ErasureReceipt) (*op.Receipt, error) {
 			return nil, fmt.Errorf("%q is not a topic that an erasure can name: the dead letters of NAME are erased with NAME", name)
 		}
 	}
-	return &op.Receipt{ID: [16]byte(id), Begun: a.BegunMs, Key: op.KeyDigest(key), Job: a.Job, Topics: slices.Clone(a.Topics)}, nil
+	return &op.Receipt{ID: [16]byte(id), Begun: a.BegunMs, Key: op.KeyDigest(key), Job: a.Job, Topics: slices.Clone(a.Topics), ErasesPublished: a.ErasesPublished}, nil
 }
 
 // mayErase reports whether the caller may delete in all topics of a receipt.

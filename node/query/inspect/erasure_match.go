@@ -100,8 +100,12 @@ var needTexts = [...]string{
 
 // DescribeNeed names the workflow that needs o, and says what to do about it.
 func (x *Matcher) DescribeNeed(o *workflows.Outcome) string {
+	return x.describeKeeper(o) + " " + needTexts[o.Need]
+}
+
+func (x *Matcher) describeKeeper(o *workflows.Outcome) string {
 	g, _ := x.View.Group(o.Keeper.Group)
 	t, _ := x.View.Topic(g.Topic)
 	id := x.View.JobID(x.JobTag(t.ID), t.ID, o.Keeper.Partition, o.Keeper.Sequence)
-	return fmt.Sprintf("the workflow %s in the queue %s %s", id, t.Name, needTexts[o.Need])
+	return fmt.Sprintf("the workflow %s in the queue %s", id, t.Name)
 }

@@ -5,9 +5,11 @@ package inspect
 // marked nothing. The counts are those of that last pass.
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -27,8 +29,8 @@ const (
 	plannedMarksMax = 1 << 18
 	// passesMax ends the dry run of a workflow that keeps starting children.
 	passesMax = 16
-	// keepersMax limits the workflows that a dry run names.
-	keepersMax = 10
+	// namedMax limits each list of workflows or topics that a dry run names.
+	namedMax = 10
 )
 
 // PlanErasure asks for one page of an erasure's dry run.
@@ -36,7 +38,9 @@ type PlanErasure struct {
 	Receipt api.ErasureReceipt
 	// IsQuick reads each topic at most once, which is enough to find a Refusal.
 	IsQuick bool
-	From    ErasureCursor // zero at first, and then ErasurePage.Next
+	// KeepsPublished says that the caller has chosen api.PublishedKeep.
+	KeepsPublished bool
+	From           ErasureCursor // zero at first, and then ErasurePage.Next
 }
 
 // ErasureCursor is the position of a dry run, with what it has counted so far.
@@ -54,6 +58,8 @@ type ErasureCursor struct {
 	counts    map[op.TopicID]machine.ErasureCounts
 	schedules []string
 	keepers   []string
+	parents   []string
+	undecided []op.TopicID // have messages of which the key is only the handler key
 }
 
 // plannedMarks has the jobs that a dry run has marked. It only grows, so all
@@ -92,8 +98,11 @@ type dryRun struct {
 	matcher Matcher
 	begin   *op.Op
 	tags    map[op.OwnerTag]bool // of the key, in each topic of the receipt
-	isQuick bool
-	isDone  bool
+	// undecidedTags has the tags of the key as a handler key, unless the caller
+	// has said what happens to such messages.
+	undecidedTags map[op.OwnerTag]bool
+	isQuick       bool
+	isDone        bool
 }
 
 // Answer counts until it is done, or until the question is overdue.
@@ -107,6 +116,10 @@ func (q PlanErasure) Answer(s *State, a *ErasurePage) {
 			return
 		}
 	}
+	if d.isDone && len(d.undecided) > 0 {
+		s.Refuse(wire.CodeMalformedPayload, d.describeUndecided(s))
+		return
+	}
 	*a = ErasurePage{Plan: d.plan(s), Next: d.ErasureCursor, More: !d.isDone}
 }
 
@@ -115,7 +128,8 @@ func (d *dryRun) open(s *State, q *PlanErasure) bool {
 	if d.begin = s.AdmitErasure(s.Call, q.Receipt, s.Refuse); d.begin == nil {
 		return false
 	}
-	d.ErasureCursor, d.isQuick, d.tags = q.From, q.IsQuick, map[op.OwnerTag]bool{}
+	d.ErasureCursor, d.isQuick, d.tags, d.undecidedTags = q.From, q.IsQuick, map[op.OwnerTag]bool{}, map[op.OwnerTag]bool{}
+	d.parents, d.undecided = slices.Clone(d.parents), slices.Clone(d.undecided)
 	d.counts, d.schedules, d.keepers = maps.Clone(d.counts), slices.Clone(d.schedules), slices.Clone(d.keepers)
 	d.matcher = Matcher{View: s.view, JobTag: s.sessions.JobTag, Doomed: d.doomed}
 	if d.marks == nil {
@@ -126,23 +140,57 @@ func (d *dryRun) open(s *State, q *PlanErasure) bool {
 		d.known = len(d.marks.all)
 	}
 	for t, ok := s.view.NextTopic(0); ok && d.begin.Topic == 0; t, ok = s.view.NextTopic(t.ID) {
-		if len(q.Receipt.Topics) == 0 || slices.Contains(q.Receipt.Topics, t.Name) {
-			d.tags[d.begin.Erasure.Receipt.Key.In(s.view.TopicDigest(t.ID))] = true
+		if len(q.Receipt.Topics) > 0 && !slices.Contains(q.Receipt.Topics, t.Name) {
+			continue
+		}
+		r, topic := d.begin.Erasure.Receipt, s.view.TopicDigest(t.ID)
+		for _, tag := range r.AppendTags(nil, topic) {
+			d.tags[tag] = true
+		}
+		if !r.ErasesPublished && !q.KeepsPublished {
+			d.undecidedTags[r.Key.AsHandlerKey().In(topic)] = true
 		}
 	}
 	return true
 }
 
-// doomed stands in for machine.View.Doomed. The erasure has the number 1.
+// doomed stands in for machine.View.Doomed. The erasure has the number 1. It
+// also notes the topics that have undecided messages.
 func (d *dryRun) doomed(topic op.TopicID, p op.PartitionID, seq op.Sequence, tags ...op.OwnerTag) uint32 {
 	if d.marks.has[plannedMark{topic, p, seq}] || slices.ContainsFunc(tags, func(tag op.OwnerTag) bool { return d.tags[tag] }) {
 		return 1
 	}
+	if slices.ContainsFunc(tags, func(tag op.OwnerTag) bool { return d.undecidedTags[tag] }) {
+		d.undecided = withNamed(d.undecided, topic.Source())
+	}
 	return 0
 }
 
+// withNamed adds x to a list that a dry run names, if it is new and has room.
+func withNamed[T comparable](list []T, x T) []T {
+	if len(list) == namedMax || slices.Contains(list, x) {
+		return list
+	}
+	return append(list, x)
+}
+
+// describeUndecided asks the caller to decide. Neither choice can be the
+// default: such a message may be a mail to the customer, but also a ledger
+// entry that must stay, or the job that deletes the customer elsewhere.
+func (d *dryRun) describeUndecided(s *State) string {
+	var names []string
+	for _, id := range d.undecided {
+		if t, ok := s.view.Topic(id); ok && s.Sees(t.Name) {
+			names = append(names, t.Name)
+		}
+	}
+	return fmt.Sprintf("handlers of this key have published jobs or events without a key, in %s: "+
+		`set the option published to "erase" to remove those too, even if they are unfinished, or to "keep" to leave them`,
+		cmp.Or(strings.Join(names, ", "), "topics that you may not see"))
+}
+
 func (d *dryRun) plan(s *State) api.ErasurePlan {
-	plan := api.ErasurePlan{Topics: map[string]api.ErasureCounts{}, Schedules: d.schedules, WaitsFor: d.keepers}
+	plan := api.ErasurePlan{Topics: map[string]api.ErasureCounts{}, Schedules: d.schedules, WaitsFor: d.keepers, Parents: d.parents}
 	plan.IsLowerBound = len(d.marks.all) == plannedMarksMax || len(d.marks.all) > d.known
 	var total machine.ErasureCounts
 	for id, counts := range d.counts { // order-free: sums
@@ -192,7 +240,7 @@ func (d *dryRun) step(s *State) bool {
 	}
 	d.passes++
 	if d.isDone = d.isQuick || len(d.marks.all) == d.known || d.passes == passesMax; !d.isDone {
-		d.topic, d.child, d.known, d.keepers = 0, workflows.ChildPlace{}, len(d.marks.all), nil
+		d.topic, d.child, d.known, d.keepers, d.parents = 0, workflows.ChildPlace{}, len(d.marks.all), nil, nil
 	}
 	return true
 }
@@ -276,8 +324,8 @@ func (d *dryRun) isDoomed(s *State, job op.Origin) bool {
 	return ok && d.doomed(g.Topic, job.Partition, job.Sequence, label.Own, label.Root) != 0
 }
 
-// visitChild marks the child of an erased parent, or counts what another parent
-// has of an erased child.
+// visitChild marks the child of an erased parent. Of any other parent it counts
+// what that has of an erased child, or notes that it still waits for one.
 func (d *dryRun) visitChild(s *State, o *workflows.Outcome) bool {
 	parent, _ := s.view.Group(o.Parent.Group)
 	switch child, hasChild := s.view.Group(o.Child.Group); {
@@ -298,10 +346,12 @@ func (d *dryRun) visitChild(s *State, o *workflows.Outcome) bool {
 			break
 		}
 		d.count(parent.Topic, machine.ErasedResults, 1)
-		if o.Need != workflows.NeedNone && len(d.keepers) < keepersMax {
-			if text := d.matcher.DescribeNeed(o); !slices.Contains(d.keepers, text) {
-				d.keepers = append(d.keepers, text)
-			}
+		if o.Need != workflows.NeedNone && len(d.keepers) < namedMax {
+			d.keepers = withNamed(d.keepers, d.matcher.DescribeNeed(o))
+		}
+	case o.Need == workflows.NeedToRun && hasChild && len(d.parents) < namedMax:
+		if d.isDoomed(s, o.Child) && !s.view.Settled(o.Child.Group, o.Child.Partition, o.Child.Sequence) {
+			d.parents = withNamed(d.parents, d.matcher.describeKeeper(o))
 		}
 	}
 	d.child = o.Next

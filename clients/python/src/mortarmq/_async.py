@@ -76,6 +76,7 @@ class AsyncClient(BaseClient):
         key: str | bytes | None = None,
         job: str | None = None,
         topics: Sequence[str] | Literal["all"],
+        published: Literal["erase", "keep"] | None = None,
         id: str | None = None,
     ) -> ErasureInfo:
         """Begin to erase everything that belongs to a key, or to one job. It cannot be undone.
@@ -84,9 +85,11 @@ class AsyncClient(BaseClient):
             key: The key, such as a customer's id.
             job: The id of a job, instead of a key.
             topics: The queues and topics in which the key is meant, or "all". For a job, its queue.
+            published: What happens to the jobs and events that the key's handlers have published
+                without a key. If there are any, the call raises InvalidError unless you choose.
             id: 32 hexadecimal digits that make the call safe to repeat. By default they are random.
         """
-        body = erasure_body(key, job, topics, id)
+        body = erasure_body(key, job, topics, published, id)
         if (caller := current_job()).id and not held_of(caller).has_run:
             refuse_own_erasure(body, held_of(caller))
         return read_erasure(await self._connection.backend().erasures("POST", "", body=body))
@@ -97,6 +100,7 @@ class AsyncClient(BaseClient):
         key: str | bytes | None = None,
         job: str | None = None,
         topics: Sequence[str] | Literal["all"],
+        published: Literal["erase", "keep"] | None = None,
     ) -> dict[str, dict[str, int]]:
         """Count what `erase` would remove, by topic and kind. Raise if it would exceed a limit.
 
@@ -104,8 +108,9 @@ class AsyncClient(BaseClient):
             key: As in `erase`.
             job: As in `erase`.
             topics: As in `erase`.
+            published: As in `erase`.
         """
-        body = erasure_body(key, job, topics, None)
+        body = erasure_body(key, job, topics, published, None)
         plan = await self._connection.backend().erasures("POST", "/dry-run", body=body)
         if refusal := plan.get("refusal"):
             raise ConflictError(refusal, code="QUOTA_EXCEEDED")

@@ -12,6 +12,7 @@ from types import UnionType
 from typing import Any, Literal, SupportsInt, TypedDict
 
 from ._durations import Duration, duration
+from ._handler_key import HANDLER_KEY_HEADER, current_handler_key, digest_key
 from ._hooks import HOOKS, Hook, hook_text
 from ._job import mistake
 
@@ -183,6 +184,13 @@ def read_headers(item: JSON) -> dict[str, str]:
     return {header["name"]: read_text(header, "value") for header in item.get("headers", ())}
 
 
+def read_handler_key(item: JSON) -> str:
+    """Return the digest of a job's key, or else its own handler key."""
+    if key := read_bytes(item, "key"):
+        return digest_key(key)
+    return read_headers(item).get(HANDLER_KEY_HEADER, "")
+
+
 def read_time(text: str) -> datetime:
     return datetime.fromisoformat(text)
 
@@ -349,6 +357,9 @@ def publish_line(value: object, options: PublishOptions) -> JSON:
     check_options(options, PublishOptions.__optional_keys__)
     parent = options.get("traceparent")
     line = message(value, options, {"traceparent": parent} if parent else current_trace.get())
+    if not line.get("key") and (digest := current_handler_key.get()()):
+        others = [each for each in line.get("headers", ()) if each["name"] != HANDLER_KEY_HEADER]
+        line["headers"] = [*others, {"name": HANDLER_KEY_HEADER, "value": digest}]
     if (delay := options.get("delay")) is not None:
         line["delay_ms"] = convert_option("delay", duration, delay)
     if (at := options.get("at")) is not None:

@@ -1,6 +1,7 @@
 import { randomBytes } from "node:crypto";
 import { jobOnStack } from "../common/calling-job.js";
 import { invalid } from "../common/errors.js";
+import { currentHandlerKey, digestKey } from "../common/handler-key.js";
 import { mistake } from "../common/mistakes.js";
 import { refuseUnknown } from "../common/options.js";
 import { senders } from "../common/sender.js";
@@ -13,6 +14,11 @@ export interface ErasureOptions {
   job?: string;
   /** The queues and topics in which the key is meant, or `"all"`. For a job, its queue. */
   topics: readonly string[] | "all";
+  /**
+   * What happens to the jobs and events that the key's handlers have published without a key. If
+   * there are any, the call rejects with an InvalidError unless you choose.
+   */
+  published?: "erase" | "keep";
   /** 32 hexadecimal digits that make the call safe to repeat. By default they are random. */
   id?: string;
 }
@@ -34,22 +40,25 @@ export interface WireErasure extends Omit<ErasureInfo, "waitsFor"> {
 
 /** Returns the body of an erasure. It always has an id, so that the request can be retried. */
 export function encodeErasure(options: ErasureOptions): object {
-  refuseUnknown("erase", options, { key: 1, job: 1, topics: 1, id: 1 });
-  const { key = "", job, topics, id = randomBytes(16).toString("hex") } = options;
+  refuseUnknown("erase", options, { key: 1, job: 1, topics: 1, published: 1, id: 1 });
+  const { key = "", job, topics, published, id = randomBytes(16).toString("hex") } = options;
   if (typeof key !== "string" && !(key instanceof Uint8Array)) {
     throw invalid("option key is a string or a Uint8Array");
   }
   const scope = topics === "all" ? { all: true } : { topics };
-  return { id, job, key: Buffer.from(key).toString("base64"), key_encoding: "base64", ...scope };
+  const encoded = { key: Buffer.from(key).toString("base64"), key_encoding: "base64" };
+  return { id, job, published, ...encoded, ...scope };
 }
 
 /** Throws if the erasure would cancel the caller's job, which would get no retry or dead letter. */
-export function refuseOwnErasure({ key, job, topics }: ErasureOptions): void {
+export function refuseOwnErasure({ key, job, topics, published }: ErasureOptions): void {
   // A handler without a `job` parameter has no async context.
   const caller = senders.getStore()?.job ?? jobOnStack();
   if (!caller || (topics !== "all" && !topics?.includes(caller.queue))) return;
-  if (key?.length ? Buffer.from(key).equals(Buffer.from(caller.key)) : job === caller.id) {
-    const cure = "publish the job or the event that starts the erasure without the key";
+  const hasKey = key?.length && Buffer.from(key).equals(Buffer.from(caller.key));
+  const hasHandlerKey = key && published === "erase" && digestKey(key) === currentHandlerKey();
+  if (hasKey || hasHandlerKey || job === caller.id) {
+    const cure = "give the job or the event that starts the erasure another key";
     throw mistake(`this job would erase itself, and never finish: ${cure}`);
   }
 }

@@ -11,6 +11,7 @@ import {
   type WireError,
   withCallersStack,
 } from "../common/errors.js";
+import { currentHandlerKey, handlerKeyHeader } from "../common/handler-key.js";
 import { checkHeaders, identity, isOn } from "../common/options.js";
 import { encodeMessage, jobOptions, toJSON, type MessageOptions } from "../common/payload.js";
 import { tryMillisMin, type Outcomes, type Transport } from "../transport/transport.js";
@@ -113,17 +114,21 @@ export type OnQueued = (
   item: Record<string, unknown>,
 ) => Place;
 
+function withHeader(options: PublishOptions, name: string, value: string): PublishOptions {
+  checkHeaders(options.headers); // the copy would hide their type
+  return { ...options, headers: { ...options.headers, [name]: value } };
+}
+
 /** Encodes a job as one item of a batch publish request. */
 export function toItem(value: unknown, options: PublishOptions): Record<string, unknown> {
   const { delay, traceparent } = options;
   const id = identity("id", options.id);
   const name = identity("name", options.name);
-  if (traceparent) checkHeaders(options.headers); // the copy below would hide their type
+  const handlerKey = options.key?.length ? undefined : currentHandlerKey();
+  if (traceparent) options = withHeader(options, "traceparent", traceparent);
+  if (handlerKey) options = withHeader(options, handlerKeyHeader, handlerKey);
   const at = options.at === undefined ? undefined : toDate("at", options.at);
-  const item = encodeMessage(
-    value,
-    traceparent ? { ...options, headers: { ...options.headers, traceparent } } : options,
-  );
+  const item = encodeMessage(value, options);
   // Add only the fields that are set. Undefined fields cost time too, here and in JSON.stringify.
   if (delay !== undefined) item.delay_ms = isPast(delay) ? 0 : millis("delay", delay, 0, "400d");
   if (at !== undefined) item.at = at;

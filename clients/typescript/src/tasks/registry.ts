@@ -5,6 +5,7 @@ import type { Delivery } from "../common/delivery.js";
 import { millis, type Duration } from "../common/duration.js";
 import { invalid, InvalidError, withCallersStack } from "../common/errors.js";
 import { withoutFormerOptions, type FormerOptions } from "../common/former-options.js";
+import { withHandlerKey } from "../common/handler-key.js";
 import { Log, logLevels, type Logger, type LogLevel } from "../common/log.js";
 import { checkFlag, isOn, refuseUnknown } from "../common/options.js";
 import {
@@ -28,6 +29,7 @@ import type { ClientOptions } from "../transport/nodes.js";
 import { queuePath, refuseUnderCheck, segment, type Transport } from "../transport/transport.js";
 import {
   asSender,
+  batchOf,
   concluding,
   deliveryOf,
   hasBegun,
@@ -704,7 +706,7 @@ export class Registry {
   ): Promise<TaskHandle> {
     refuseUnderCheck();
     const { name, strictness } = definition;
-    const { queue, unique, headers, priority, outbox } = call.options;
+    const { queue, unique, priority, outbox } = call.options;
     this.#refuseAsQueue(queue);
     checkPriority(priority);
     checkIfRunning(call.options);
@@ -722,7 +724,7 @@ export class Registry {
     if (unique !== undefined) item.name = unique;
     if (unique !== undefined || item.id !== undefined)
       item.shared_with = encodeSharedWith(definition);
-    item.headers = { "content-type": "application/json", ...headers };
+    item.headers = { "content-type": "application/json", ...(item.headers as object | undefined) };
     Object.assign(item, encodeHooks(call.options));
     const fallback = encodeFallback(call.options, definition.defaults, givenOptions.get(call));
     if (fallback) item.fallback = fallback;
@@ -963,7 +965,8 @@ export class Registry {
       const hasMaxStarted = Number(this.#queues.get(job.queue)?.settings.max_started) > 0;
       this.#handlers.set(job.queue, new Handlers(job.queue, hasMaxStarted));
     }
-    const call = () => this.#handlers.get(job.queue)!.call(job, handler);
+    const inSlot = () => this.#handlers.get(job.queue)!.call(job, handler);
+    const call = () => withHandlerKey(batchOf(job) ? undefined : job, inSlot);
     const run = watchesSending(this.tasks.get(job.task)!) ? () => asSender(job, call) : call;
     const middleware = isDryRun(job) ? this.middleware : withTelemetry(this.middleware);
     if (middleware.length === 0) return run();

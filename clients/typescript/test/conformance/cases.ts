@@ -195,7 +195,11 @@ const event = z.discriminatedUnion("verb", [
   line("pause_key", text, common),
   line("resume_key", text, common),
   line("clear_debt", text, common),
-  line("erase", text, { ...common, value: z.number().optional() }),
+  line("erase", text, {
+    ...common,
+    value: z.number().optional(),
+    published: z.enum(["erase", "keep"]).optional(),
+  }),
   line("purge_dead", z.number(), common),
   line("health", z.enum(["ready", "stopped"]), common),
   line("sync", z.literal("dry_run").nullable(), common),

@@ -58,6 +58,7 @@ func eraseFlags(f *pflag.FlagSet, c *call) {
 	f.Func("key", "the `key` to erase, such as a customer's id", setKey(""))
 	f.Func("key-base64", "the same for a binary `key`, in base64", setKey(api.EncodingBase64))
 	f.BoolVar(&o.All, "all", false, "erase the key in all topics")
+	f.StringVar(&o.Published, "published", "", "`erase|keep` what the key's handlers have published without a key; required if there is any")
 	f.BoolVar(&o.dryRun, "dry-run", false, "only count what would be erased, by topic")
 	f.StringVar(&o.ID, "id", "", "32 hexadecimal digits that make the command safe to repeat; random by default")
 }
@@ -115,6 +116,9 @@ func (c *call) printErasurePlan(ctx context.Context, a *admin.Client, spec api.E
 	}
 	for _, reason := range plan.WaitsFor {
 		c.notef("the erasure would wait, because %s", reason)
+	}
+	for _, parent := range plan.Parents {
+		c.notef("%s would get ChildFailed, because its unfinished child would be erased", parent)
 	}
 	if len(plan.Schedules) > 0 {
 		c.notef("these schedules would be deleted: %q", plan.Schedules)

@@ -22,7 +22,7 @@ const summary = (counts) => Object.entries(kinds).flatMap(([name, kind]) => (cou
 /**
  * Shows the dry run of `spec`, and begins that same erasure if the user agrees. Resolves to whether
  * it has begun.
- * @param {{key?: string, job?: string, topics?: string[], all?: boolean}} spec
+ * @param {{key?: string, job?: string, topics?: string[], all?: boolean, published?: string}} spec
  */
 async function erase(spec) {
   /** @type {ErasurePlan} */
@@ -38,6 +38,7 @@ async function erase(spec) {
     plan.schedules && h("p", {}, `These schedules are deleted: ${plan.schedules.join(", ")}.`),
     plan.lower_bound && h("p", {}, "More is erased: there are too many jobs to follow to all their children and copies."),
     plan.waits_for && h("p", {}, `The erasure will wait. ${plan.waits_for.map(sentence).join(" ")}`),
+    plan.parents && h("p", {}, sentence(`An unfinished child is erased, which fails in ${plan.parents.join(" and ")}`)),
     h("p", {}, "Whatever arrives before you confirm is erased too. No hook runs. This cannot be undone."),
   ], "Erase", "danger");
   if (agrees) toast(`The erasure ${(await post("v1/erasures", {}, spec)).id} has begun.`);
@@ -49,6 +50,8 @@ export function erasuresPage({ root }) {
   const key = h("input", { name: "erased_key", placeholder: "such as a customer's id", autocomplete: "off" });
   const job = h("input", { name: "erased_job", placeholder: "its id, instead of a key", autocomplete: "off" });
   const topics = h("input", { name: "erased_topics", placeholder: "names with spaces between them, or > for all", autocomplete: "off", required: true });
+  const published = h("select", { name: "erased_published" },
+    h("option", { value: "" }, "Stop if there is any"), h("option", { value: "erase" }, "Erase it too"), h("option", { value: "keep" }, "Keep it"));
   const list = h("div");
 
   const refresh = async () => {
@@ -67,12 +70,13 @@ export function erasuresPage({ root }) {
   const submit = async () => {
     const names = topics.value.trim().split(/\s+/);
     const scope = names.join() === ">" ? { all: true } : { topics: names };
-    if (!await erase({ key: key.value, job: job.value.trim(), ...scope })) return;
-    key.value = job.value = "";
+    if (!await erase({ key: key.value, job: job.value.trim(), published: published.value, ...scope })) return;
+    key.value = job.value = published.value = "";
     await refresh();
   };
   root.append(h("h1", {}, "Erasures"),
-    card("Erase a key or a job", form("stack", submit, field("Key", key), field("Job", job), field("Topics", topics), h("div", {}, h("button", {}, "Count")))),
+    card("Erase a key or a job", form("stack", submit, field("Key", key), field("Job", job), field("Topics", topics),
+      field("Published by its handlers without a key", published), h("div", {}, h("button", {}, "Count")))),
     card("", list));
   return refresh;
 }

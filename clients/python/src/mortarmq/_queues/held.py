@@ -22,7 +22,7 @@ from .._job import (
     stems_from,
 )
 from .._strict import Strictness
-from .._values import JSON
+from .._values import JSON, read_handler_key
 from .backend import Backend
 from .clock import RunClock
 from .facts import Notes
@@ -237,6 +237,14 @@ class HeldJob:
     def source(self) -> str:
         """The name of the job's queue or subscriber, within which the job's id is unique."""
         return str(self.item.get("subscriber", self.queue))
+
+    def handler_key(self) -> str:
+        """Return the handler key of what the job publishes now, or "".
+
+        A batch has none. Neither has a job that has ended, because a task that its handler has left
+        behind may work for other jobs.
+        """
+        return "" if self.has_run or self.events else read_handler_key(self.item)
 
     def need_default_group(self, call: str) -> None:
         """Raise Reject unless the job comes from its queue's default group.

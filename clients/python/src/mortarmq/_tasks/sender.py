@@ -13,6 +13,7 @@ from typing import Any
 from urllib.parse import quote, urlencode
 
 from .._errors import InvalidError
+from .._handler_key import current_handler_key
 from .._hooks import HOOKS, hook_text
 from .._info import ScheduleInfo
 from .._limits import find_name_refusal, find_refusal
@@ -292,7 +293,7 @@ class Sender:
     def _line_from_template(self, value: str) -> JSON | None:
         """Build the job from a cached template, or return None if more than its value can vary."""
         is_fixed = _MUTABLE_OPTIONS.isdisjoint(self.options) and self.middleware.is_empty()
-        if not is_fixed or current_trace.get():
+        if not is_fixed or current_trace.get() or current_handler_key.get()():
             return None
         if not self._template:
             self._template.update(self.line(Call(self.task.name, self.queue, "", {}, self.options)))

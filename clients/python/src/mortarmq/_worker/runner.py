@@ -17,6 +17,7 @@ from dataclasses import dataclass, field
 from functools import cached_property, partial
 from typing import Protocol
 
+from .._handler_key import current_handler_key
 from .._host import IMPLICIT_DAEMON, start_thread
 from .._job import JobCancelled
 from .._loop import Mailbox, Post, block_on, io_loop, note, on_io_loop, spawn
@@ -29,7 +30,7 @@ from .._sentry import active_sentry, sentry_scope
 from .._values import current_trace
 from .._workflows import strays
 from .._workflows.cache import ReplayCache
-from .._workflows.job import Job, running_job
+from .._workflows.job import Job, held_of, running_job
 from .._workflows.saved import load_saved
 from .batch_call import BatchCall
 from .directory import directory
@@ -63,6 +64,7 @@ def _sentry_scope(job: HeldJob) -> contextlib.AbstractContextManager[object]:
 def _enter(job: Job) -> None:
     job.raise_if_cancelled()
     running_job.set(job)
+    current_handler_key.set(held_of(job).handler_key)
     names = ("traceparent", "tracestate")
     current_trace.set({name: job.headers[name] for name in names if name in job.headers})
 

@@ -30,6 +30,7 @@ class Parent:
     """The running task, which collects the follow-up tasks that a full broker has rejected."""
 
     job: str
+    handler_key: str
     #: Identifies the follow-up tasks: this task's own id, for a retry, and the names of the tasks
     #: that Celery may publish after it.
     sequels: frozenset[str]
