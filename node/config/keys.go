@@ -97,7 +97,7 @@ var keys = slices.Concat([]key{
 	{name: "allow_anonymous", kind: kindBool, fallback: "false", choices: []string{"true", "false"}, isSwitch: true,
 		usage: "for development: let other machines use the client, HTTP and admin ports without authentication"},
 	{name: "tls_cert_file", kind: kindText, fallback: unset,
-		usage: "file with the certificate chain in PEM; the client port and the admin port then require TLS; reloaded like users_file"},
+		usage: "file with the certificate chain in PEM; the client, HTTP and admin ports then require TLS; reloaded like users_file"},
 	{name: "tls_key_file", kind: kindText, fallback: unset, usage: "file with the private key for tls_cert_file"},
 	{name: "tls_client_ca_file", kind: kindText, fallback: unset, usage: "file with the CA certificates that verify clients (mutual TLS)"},
 	{name: "tls_client_auth", kind: kindText, fallback: "auto", choices: []string{"auto", "required", "optional"},
