@@ -11,7 +11,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/gateway/sqsid"
 	"github.com/mortarmq/mortarmq/node/machine/jobid"
-	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/query/inspect"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -151,8 +150,7 @@ func (s *jobFinder) findMessageID(ctx context.Context, t *api.TopicOverview, fro
 		for i, r := range a.Records {
 			header := func(name string) string { return string(wire.Headers(r.Headers).Get(name)) }
 			if sqsid.Of(t.Topic, a.Partitions[i], uint64(r.Sequence), uint64(r.ProducerID), header) == want {
-				id := a.Salts.ID(s.snapshot.jobTags[t.Topic], op.PartitionID(a.Partitions[i]), r.Sequence)
-				s.body.Items = append(s.body.Items, api.FoundJob{Topic: t.Topic, Job: id.String()})
+				s.body.Items = append(s.body.Items, api.FoundJob{Topic: t.Topic, Job: a.JobID(i).String()})
 				return nil
 			}
 		}

@@ -137,7 +137,7 @@ func (h *handler) tail(w http.ResponseWriter, r *http.Request) {
 	body := api.Tail{Items: []api.Record{}, Next: uint64s(a.Next), Removed: a.Removed}
 	var large largeValues
 	for i := range a.Records {
-		body.Items = append(body.Items, recordBody(a.Partitions[i], &a.Records[i], a.Pending[i], &large))
+		body.Items = append(body.Items, recordBody(a.JobID(i), &a.Records[i], a.Pending[i], &large))
 	}
 	large.reply(w, body)
 }
@@ -205,9 +205,9 @@ func sequences(list, name string) ([]uint64, error) {
 	return numbers, nil
 }
 
-func recordBody(partition uint16, r *format.Record, pending inspect.Pending, large *largeValues) api.Record {
+func recordBody(id wire.JobID, r *format.Record, pending inspect.Pending, large *largeValues) api.Record {
 	body := api.Record{
-		Partition: partition, Sequence: api.Uint64(r.Sequence), Time: timeOf(r.Timestamp),
+		Partition: id.Partition, Sequence: api.Uint64(r.Sequence), Time: timeOf(r.Timestamp), Job: id.String(),
 		ProducerID: api.Uint64(r.ProducerID), ProducerSeq: api.Uint64(r.ProducerSeq), Content: large.record(r), Options: joboption.Decode(r.Headers),
 		Name: pending.Name,
 	}

@@ -66,9 +66,9 @@ type search struct {
 
 type match struct {
 	format.Record
-	pending   inspect.Pending
-	partition uint16
-	bytes     int // length of the value before it was truncated
+	pending inspect.Pending
+	id      wire.JobID
+	bytes   int // length of the value before it was truncated
 }
 
 func (h *handler) search(w http.ResponseWriter, r *http.Request) {
@@ -91,7 +91,7 @@ func (h *handler) search(w http.ResponseWriter, r *http.Request) {
 	var large largeValues
 	for i := range s.found {
 		m := &s.found[i]
-		body.Items = append(body.Items, api.Match{Record: recordBody(m.partition, &m.Record, m.pending, &large), Bytes: m.bytes})
+		body.Items = append(body.Items, api.Match{Record: recordBody(m.id, &m.Record, m.pending, &large), Bytes: m.bytes})
 	}
 	large.reply(w, body)
 }
@@ -209,7 +209,7 @@ func (s *search) take(p int, a *inspect.Tail) (more bool) {
 	s.next[p] = a.Next[p]
 	for i, r := range a.Records {
 		if s.matches(&r, nil) {
-			m := match{r, a.Pending[i], uint16(p), len(r.Value)}
+			m := match{r, a.Pending[i], a.JobID(i), len(r.Value)}
 			m.Value = cutValue(r.Value, s.cut)
 			s.found = append(s.found, m)
 		}
@@ -219,7 +219,7 @@ func (s *search) take(p int, a *inspect.Tail) (more bool) {
 	// Matches beyond the limit are dropped. The next request finds them again.
 	for len(s.found) > s.max {
 		m := s.found[len(s.found)-1]
-		s.next[m.partition] = uint64(m.Sequence)
+		s.next[m.id.Partition] = uint64(m.Sequence)
 		s.found = slices.Delete(s.found, len(s.found)-1, len(s.found))
 	}
 	if len(a.Records) == 0 {

@@ -88,6 +88,8 @@ type Record struct {
 	Time        string `json:"time"`
 	ProducerID  Uint64 `json:"producer_id"`
 	ProducerSeq Uint64 `json:"producer_seq"`
+	// Job is the message's job id, if its topic has a shared group.
+	Job string `json:"job,omitempty"`
 	Content
 	Options
 	// At is the due time of a message that is still delayed, and Name the name

@@ -12,9 +12,9 @@ import (
 
 // sameAsBroker compares what dump finds in ./data with what a broker serves
 // from it: each partition, in its order. The journal knows no sequences, and
-// records have no due times or names.
+// records have no job ids, due times or names.
 const sameAsBroker = `
-plain() { sed -E 's/"(sequence|time)":"[^"]*",//g; s/(,"at":"[^"]*")?(,"name":"[^"]*")?(,"only_for_group":"[^"]*")?}$/\3}/' | sort -s -t, -k1,1; }
+plain() { sed -E 's/"(sequence|time|job)":"[^"]*",//g; s/(,"at":"[^"]*")?(,"name":"[^"]*")?(,"only_for_group":"[^"]*")?}$/\3}/' | sort -s -t, -k1,1; }
 cp -a data stopped
 mortarmqd & serving
 for topic in $(mortarmq topics list | cut -f1 | sed 'p; s/$/.dlq/'); do

@@ -37,10 +37,17 @@ type Tail struct {
 	Records    []format.Record
 	Partitions []uint16        // the partition of each of Records
 	Pending    map[int]Pending // by index in Records; most records have none
-	Salts      *jobid.Salts    // for computing the job ids of Records
-	Next       []uint64        // for each partition, the sequence to continue from
-	Removed    uint64          // records at or after ReadTail.From that retention has removed
-	Bytes      int             // the approximate size of Records
+	JobTag     wire.JobTag     // with Salts, for computing the job ids of Records
+	Salts      *jobid.Salts
+	Next       []uint64 // for each partition, the sequence to continue from
+	Removed    uint64   // records at or after ReadTail.From that retention has removed
+	Bytes      int      // the approximate size of Records
+}
+
+// JobID returns the id of Records[i]. It prints as "" if the topic has no
+// shared group.
+func (t *Tail) JobID(i int) wire.JobID {
+	return t.Salts.ID(t.JobTag, op.PartitionID(t.Partitions[i]), t.Records[i].Sequence)
 }
 
 // Pending is what the state machine knows about a message that its record does
@@ -114,7 +121,7 @@ func (q ReadTail) Answer(s *State, a *Tail) {
 		}
 		a.Next = append(a.Next, uint64(next))
 	}
-	a.Salts, a.Bytes = s.view.Salts(t.ID), s.Reply.Bytes
+	a.JobTag, a.Salts, a.Bytes = s.sessions.JobTag(t.ID), s.view.Salts(t.ID), s.Reply.Bytes
 	s.view.Work().Visit(len(a.Records))
 	s.view.Work().Copy(a.Bytes)
 	s.endPage(len(a.Records), reading)

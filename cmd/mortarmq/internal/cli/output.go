@@ -115,10 +115,11 @@ func (c *call) asksFirst() bool { return !c.yes && terminal.Is(c.Stdin) && termi
 
 // printer prints messages in one of the formats of sub and tail.
 type printer struct {
-	out    *bufio.Writer
-	json   *json.Encoder // writes to out, one line per message
-	format string
-	line   []byte
+	out     *bufio.Writer
+	json    *json.Encoder // writes to out, one line per message
+	format  string
+	columns int // the number of columns in the format tsv
+	line    []byte
 
 	toTerminal bool
 }
@@ -129,7 +130,7 @@ func newPrinter(c *call, format string) (*printer, error) {
 	}
 	switch format {
 	case "plain", "tsv", "json":
-		p := &printer{out: c.bufferedOutput(), format: format, toTerminal: terminal.Is(c.Stdout)}
+		p := &printer{out: c.bufferedOutput(), format: format, columns: len(c.command.columns), toTerminal: terminal.Is(c.Stdout)}
 		p.json = c.jsonEncoder(p.out)
 		return p, nil
 	}
@@ -146,6 +147,7 @@ type message struct {
 	Time        string     `json:"time,omitempty"`
 	ProducerID  api.Uint64 `json:"producer_id"`
 	ProducerSeq api.Uint64 `json:"producer_seq"`
+	Job         string     `json:"job,omitempty"` // set by tail only
 	api.Content
 	api.Options
 	At           string  `json:"at,omitempty"` // At and Name are set by tail only
@@ -164,7 +166,7 @@ func (p *printer) record(r *api.Record) error {
 		return fmt.Errorf("message %d of partition %d: %w", r.Sequence, r.Partition, err)
 	}
 	return p.print(&message{
-		Partition: r.Partition, Sequence: r.Sequence, Time: r.Time, ProducerID: r.ProducerID, ProducerSeq: r.ProducerSeq,
+		Partition: r.Partition, Sequence: r.Sequence, Time: r.Time, ProducerID: r.ProducerID, ProducerSeq: r.ProducerSeq, Job: r.Job,
 		key: key, value: value, headers: r.Headers, priority: r.Priority, options: r.Options, At: r.At, Name: r.Name, OnlyForGroup: r.OnlyForGroup,
 	})
 }
@@ -172,7 +174,7 @@ func (p *printer) record(r *api.Record) error {
 func (p *printer) print(m *message) error {
 	switch p.format {
 	case "tsv":
-		line := tsv([]any{m.Partition, m.Sequence, m.Attempt, m.Time, m.ProducerID, m.ProducerSeq, bytesCell(m.key), bytesCell(m.value), m.headers})
+		line := tsv([]any{m.Partition, m.Sequence, m.Attempt, m.Time, m.ProducerID, m.ProducerSeq, bytesCell(m.key), bytesCell(m.value), m.headers, m.Job}[:p.columns])
 		if p.toTerminal {
 			line = terminal.Escape(line)
 		}

@@ -48,7 +48,7 @@ func TestBinaryValues(t *testing.T) {
 	for _, line := range []string{"sub orders --group j --count 1", tail, tail + " --format tsv"} {
 		end := value + "\n"
 		if strings.HasSuffix(line, "tsv") {
-			end = value + "\t-\n" // no headers
+			end = value + "\t-\t\n" // no headers, and no job
 		}
 		if out, code := b.run(line); code != exitOK || !strings.HasSuffix(out, end) {
 			t.Errorf("%s: exit %d: %q", line, code, out)
@@ -71,4 +71,15 @@ func splitMessages(t *testing.T, out string) (all []json.RawMessage) {
 		t.Fatalf("%d messages in %s", len(all), out)
 	}
 	return all
+}
+
+// Goal: tail prints the id that the commands for jobs take, with and without a
+// filter.
+func TestTailPrintsJobIDs(t *testing.T) {
+	b := newBroker(t, nil)
+	ids := strings.Fields(b.feed("first\nsecond\n", "pub", "q", "--queue", "--print-ids"))
+	for _, line := range []string{"tail q --from earliest --follow=false", "tail q --from earliest --follow=false --text second"} {
+		b.prints(line+" --json", exitOK, `"job":"`+ids[1]+`"`)
+		b.prints(line+" --format tsv", exitOK, "\tsecond\t-\t"+ids[1]+"\n")
+	}
 }
