@@ -6,7 +6,6 @@ Do not rename this module: its name is stored in the errors of failed jobs, and 
 from __future__ import annotations
 
 import contextlib
-import math
 import re
 import time
 from collections.abc import Iterator
@@ -252,8 +251,9 @@ def deciding_error(error: BaseException) -> BaseException:
     if rejections:
         decision = Reject(*rejections[0].args)
     elif retries:
-        # The backoff is not known here, so it wins only over a retry without any delay.
-        latest = max(retries, key=lambda retry: any_seconds(retry.delay or math.ulp(0)))
+        # A retry without a delay takes the backoff, which is not known here. It counts as a delay
+        # of 0, and wins a tie.
+        latest = max(retries, key=lambda retry: (any_seconds(retry.delay or 0), not retry.delay))
         # Count the attempt if the group also has other errors. Otherwise a bug that occurs together
         # with an uncounted RetryLater would be retried for ever.
         counts = len(retries) < len(errors) or any(retry.count_attempt for retry in retries)

@@ -124,9 +124,12 @@ export class RetryLater extends Error {
   }
 }
 
-/** Orders retries by their delay. The backoff is unknown here, so it wins only over no delay. */
-export const byDelay = (a: RetryLater, b: RetryLater): number =>
-  (a.delayMillis ?? 0.5) - (b.delayMillis ?? 0.5);
+/**
+ * Orders retries by their delay. A retry without a delay takes the backoff, which is unknown here.
+ * It counts as a delay of 0, and wins a tie.
+ */
+export const byDelay = ({ delayMillis: a }: RetryLater, { delayMillis: b }: RetryLater): number =>
+  (a ?? 0) - (b ?? 0) || Number(a === undefined) - Number(b === undefined);
 
 /** Converts the seconds or the date of a Retry-After header. It leaves other durations alone. */
 function fromRetryAfter(delay: Duration): Duration {
