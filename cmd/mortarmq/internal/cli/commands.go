@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"embed"
+	"slices"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -223,7 +224,7 @@ func commands() []command {
 		{name: "erase", args: "[QUEUE JOB | --key K TOPIC...]", summary: "erase a job, or everything that belongs to a key, from all files",
 			run: withAdmin(erase), flags: eraseFlags, destructive: true, columns: erasureColumns,
 			details: "With --dry-run: topic and the counts.\nA key needs its topics, or --all. Without a terminal, the command needs --yes.\n" +
-				"It does not find a job that a handler published without the key, or a mention in another key's job.\n" +
+				"It does not find a mention in another key's job, or a job that was published without a key from outside the key's handlers.\n" +
 				"state is removing, then removed when no route returns the content, and complete when no file of any node has it."},
 		{name: "erasures list", summary: "list the erasures, the oldest first", run: withAdmin(erasuresList), columns: erasureColumns,
 			details: "topics is > for all topics. --json prints a list that restore --erasures-file reads."},
@@ -262,8 +263,9 @@ func commands() []command {
 		{name: "sub", args: "TOPIC --group G", summary: "consume: print messages and acknowledge them", run: sub, flags: subFlags,
 			columns: messageColumns, columnsFlag: "--format tsv"},
 		{name: "tail", args: "TOPIC", summary: "print a topic's messages without a consumer group", run: withAdmin(tail), flags: tailFlags,
-			columns: messageColumns, columnsFlag: "--format tsv",
-			details: "attempt is always 0, and absent from JSON, because tail is not a delivery."},
+			columns: append(slices.Clone(messageColumns), "job"), columnsFlag: "--format tsv",
+			details: "attempt is always 0, and absent from JSON, because tail is not a delivery.\n" +
+				"job is the id for jobs show and erase. Only queues and topics with subscribers have jobs."},
 		{name: "dev", args: "[-- CMD ARG...]", summary: "run a broker for development, and a command that uses it", run: runDev, flags: devFlags,
 			offline: true, cleansUp: true,
 			details: "The broker listens on 127.0.0.1 and keeps a history. CMD gets its addresses in MORTARMQ_URL,\n" +

@@ -174,7 +174,8 @@ func (p *printer) record(r *api.Record) error {
 func (p *printer) print(m *message) error {
 	switch p.format {
 	case "tsv":
-		line := tsv([]any{m.Partition, m.Sequence, m.Attempt, m.Time, m.ProducerID, m.ProducerSeq, bytesCell(m.key), bytesCell(m.value), m.headers, m.Job}[:p.columns])
+		cells := []any{m.Partition, m.Sequence, m.Attempt, m.Time, m.ProducerID, m.ProducerSeq, bytesCell(m.key), bytesCell(m.value), m.headers, m.Job}
+		line := tsv(cells[:p.columns])
 		if p.toTerminal {
 			line = terminal.Escape(line)
 		}
