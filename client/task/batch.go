@@ -230,7 +230,7 @@ func (b *batch) prepare(ctx context.Context, r *run, part []int, failures *callF
 		e.place = placeInCall{failures, len(included), b.Events[i].Key}
 		call.add(e, func(into pointer) bool {
 			isWanted, err := recovering(ctx, func(context.Context) (bool, error) {
-				return b.decode(value, into, b.deliveries != nil && b.deliveries[i].MaxAttempts == 0)
+				return b.decode(r, value, into, b.deliveries != nil && b.deliveries[i].MaxAttempts == 0)
 			})
 			if !isWanted {
 				b.Decide(i, r.rejectIfFinal(ctx, err))

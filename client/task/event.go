@@ -256,7 +256,7 @@ func (t *topicDefinition) kindOf(value []byte) (string, error) {
 // decode reads an event for the subscriber's handler. It reports false, without
 // an error, for an event of a kind that the subscriber skips. isEndless says
 // that the event has unlimited attempts, and so must not be rejected.
-func (s *subscription) decode(value []byte, into pointer, isEndless bool) (isWanted bool, err error) {
+func (s *subscription) decode(r *run, value []byte, into pointer, isEndless bool) (isWanted bool, err error) {
 	value = bytes.TrimPrefix(value, []byte("\uFEFF"))
 	isWanted, err = s.admit(value)
 	if isWanted && !isTombstone(value) {
@@ -275,7 +275,12 @@ func (s *subscription) decode(value []byte, into pointer, isEndless bool) (isWan
 		const advice = "The value is the envelope of a CloudEvent: publish in binary mode, or give the subscriber a type with the field data"
 		return false, fmt.Errorf("the event fails validation: %w. %s", err, advice)
 	case err != nil:
-		return false, fmt.Errorf("the event fails validation: %w", err)
+		err = fmt.Errorf("the event fails validation: %w", err)
+		// A newer worker may know the kind, so spare the event's attempts.
+		if errors.Is(err, errUnknownKind) && !r.isUnlisted(err, false) && !isAny(err, r.route.RejectOn) {
+			err = client.Decline(err)
+		}
+		return false, err
 	}
 	return isWanted, nil
 }

@@ -92,8 +92,8 @@ func (s *subscription) handle(f func(ctx context.Context, event pointer) error) 
 		// failure to decode.
 		return func(ctx context.Context) ([]byte, error) {
 			event := reflect.New(s.value).Interface()
-			d := runOf(ctx).delivery
-			if isWanted, err := s.decode(value, event, d != nil && d.MaxAttempts == 0); !isWanted {
+			r := runOf(ctx)
+			if isWanted, err := s.decode(r, value, event, r.delivery != nil && r.delivery.MaxAttempts == 0); !isWanted {
 				return nil, err
 			}
 			return nil, f(ctx, event)

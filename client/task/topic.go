@@ -29,7 +29,7 @@ type TopicOptions struct {
 
 	// A topic with several kinds of events lists them in Kinds, such as "paid"
 	// and "refunded". KindField names the field of the JSON that has the kind,
-	// such as "type". An event of any other kind fails validation: see
+	// such as "type". A worker declines an event of any other kind: see
 	// SubscriberOptions.IgnoreUnknown. Set both or neither.
 	KindField string
 	Kinds     []string

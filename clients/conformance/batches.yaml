@@ -266,6 +266,21 @@ a batch skips the kinds that its type lacks:
     - {lag: store, value: 0}
     - effects: [call 1 3]
 
+an unknown kind in a batch waits for a newer worker, and blocks only its key:
+  app: {name: shop}
+  needs: [raw events]
+  topic: {kinds: [paid, refunded]}
+  tasks: {}
+  events:
+    - {subscribe: store, batch: true, quiet: true, options: {attempts: 1, order: key, one_per_key: false}, do: [effect: stored $n]}
+    - {emit_raw: '{"type": "disputed", "id": 1}', options: {key: anna}}
+    - {emit: {type: paid, id: 2}, options: {key: anna}}
+    - {emit: {type: paid, id: 3}, options: {key: bert}}
+    - reach: stored 3
+    - {retry_now: store, value: 1}
+    - {lag: store, value: 2}
+    - effects: [stored 3]
+
 a batch has at most 1024 events:
   app: {name: shop}
   tasks: {}

@@ -273,7 +273,7 @@ a narrower type skips the other kinds of its topic without a line in the log:
     - effects: [ship 2]
     - {logged: refunded, level: info, times: 0}
 
-a kind that the topic's type does not list is not acknowledged:
+a kind that the topic's type does not list waits for a newer worker, and loses no attempt:
   app: {name: shop}
   needs: [raw events]
   topic: {kinds: [paid, refunded]}
@@ -282,9 +282,20 @@ a kind that the topic's type does not list is not acknowledged:
     - {subscribe: shipping, kinds: [paid], options: {attempts: 1}, do: [effect: ship $n]}
     - {emit_raw: '{"type": "disputed", "id": 1}', options: {headers: {mortarmq-event-id: new}}}
     - emit_raw: '{"type": "refunded"}'
-    - {lag: shipping, value: 0}
-    - {dead_events: shipping, value: [new]}
+    - {emit_raw: '{"type": "paid", "id": "x"}', options: {headers: {mortarmq-event-id: invalid}}}
+    - {dead_events: shipping, value: [invalid]}
+    - {lag: shipping, value: 1}
     - effects: []
+
+retry_on makes an unknown kind dead, like any invalid event:
+  app: {name: shop, defaults: {retry_on: [permanent]}}
+  needs: [raw events]
+  topic: {kinds: [paid, refunded]}
+  tasks: {}
+  events:
+    - {subscribe: shipping, do: []}
+    - {emit_raw: '{"type": "disputed", "id": 1}', options: {headers: {mortarmq-event-id: new}}}
+    - {dead_events: shipping, value: [new]}
 
 an event that lacks a field fails:
   app: {name: shop}

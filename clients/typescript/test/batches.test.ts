@@ -266,6 +266,23 @@ for (const style of ["allSettled", "promises", "batchItemFailures"]) {
   });
 }
 
+test("a task and a plain subscriber wait for the promises that they return in an array", async () => {
+  const { app, orders } = service();
+  const double = (ids: number[]) => ids.map(async (id) => (assert.notEqual(id, 3), 2 * id));
+  const task = app.task("double", { attempts: 1 }, ({ ids }: { ids: number[] }) => double(ids));
+  orders.subscriber("store", { ...earliest, attempts: 1 }, ({ id }) => double([1, id]));
+  const recorder = app.testing();
+  const handle = await task.publish({ ids: [1, 2] });
+  await task.publish({ ids: [2, 3] });
+  await orders.publish({ id: 3 });
+  await recorder.drain({ throws: false });
+  assert.deepEqual(await handle.result(), [2, 4]);
+  assert.deepEqual(
+    recorder.jobs.map(({ state }) => state),
+    ["done", "dead", "dead"],
+  );
+});
+
 test("a handler's own data with a rejected status is no failure", async () => {
   const { app, orders } = service();
   orders.batchSubscriber("store", { ...earliest, attempts: 1 }, (events) =>
@@ -306,7 +323,7 @@ test("a batch refuses what only a single event has", async () => {
   assert.equal(recorder.jobs[0]!.state, "done");
 });
 
-test("a handler that leaves its events to forEach(async ...) is refused", () => {
+test("a handler that leaves its events to forEach or map without waiting is refused", () => {
   const { orders } = service();
   let count = 0;
   const send = async (_: unknown) => void count++;
@@ -349,8 +366,15 @@ test("a handler that leaves its events to forEach(async ...) is refused", () => 
         .filter((group) => group.length)
         ?.forEach(async (group) => await send(group))
     }`)(),
+    (events) => {
+      events.map(async (event) => await send(event));
+    },
+    async (events) => {
+      if (events.length === 0) return;
+      await events.filter(Boolean).map(async (event) => send(event));
+    },
   ];
-  for (const handler of wrong) assert.throws(define(handler), /lacks an await: forEach/);
+  for (const handler of wrong) assert.throws(define(handler), /lacks an await: (forEach|it drops)/);
   const retry = (_: object, run: () => unknown) => run();
   const right: typeof wrong = [
     async (events) => {
@@ -364,6 +388,24 @@ test("a handler that leaves its events to forEach(async ...) is refused", () => 
       return retry({}, () => Readable.from(events).forEach(async (event) => await send(event)));
     },
     (events) => events.forEach(async () => void count++),
+    (events) => events.map(async (event) => await send(event)),
+    (events) => {
+      return events.map(async (event) => await send(event));
+    },
+    async (events) => {
+      await Promise.all(events.map(async (event) => await send(event)));
+    },
+    // These three send a metric, and do not wait for it on purpose.
+    async (events) => {
+      await send(`insert ${events.join()}`);
+      events.map(async (event) => await send(event));
+    },
+    (events) => {
+      void events.map(async (event) => await send(event));
+    },
+    (events) => {
+      events.map(async (event) => await send(event).catch(() => {}));
+    },
     (events) => Readable.from(events).forEach(async (event) => await send(event)),
     async (events) => {
       events.forEach(async (event) => await send(event));

@@ -234,8 +234,9 @@ test("an event that fails validation is dead, unless only its kind is unknown", 
   const worker = app.work(undefined, { signals: false });
   t.after(() => worker.close());
   await until(
-    async () => (await lenient.dead()).length === 4 && (await strict.dead()).length === 5,
+    async () => (await lenient.dead()).length === 4 && (await strict.dead()).length === 4,
   );
+  await until(async () => (await strict.lag()) === 1); // the new kind waits for a newer worker
   assert.deepEqual(seen, [{ type: "paid", total: 5 }]);
   assert.match((await lenient.dead())[0]!.error, /lenient refuses the event .*total/);
 });

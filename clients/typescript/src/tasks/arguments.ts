@@ -28,7 +28,7 @@ export interface Checked {
   /** The validated arguments for the handler, unless `problem` is set. */
   args?: unknown;
   problem?: string;
-  /** The problem is an argument that the schema does not know. */
+  /** The problem is an argument, or a kind of event, that the schema does not know. */
   isUnknown?: boolean;
   /** The event is invalid only because it is of a kind that the subscriber skips. */
   isIgnored?: boolean;

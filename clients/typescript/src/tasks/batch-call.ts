@@ -6,6 +6,7 @@ import { decodeHeaders, decodeKey, eventIdHeader, Payload } from "../common/payl
 import { isPromise } from "../common/schema.js";
 import type { BatchPlan } from "../worker/batch-intake.js";
 import { batchOf, deliveryOf, isRejected, type Job } from "../worker/job.js";
+import { awaitItems, hasPromises } from "./cautions.js";
 import { refusalOf, type EventReader } from "./event-reader.js";
 import { reportFailure } from "./telemetry.js";
 
@@ -64,7 +65,7 @@ export async function callWithEvents(
     if (read.isIgnored) {
       uncalled.set(at, null);
     } else if (read.problem !== undefined) {
-      uncalled.set(at, refusalOf(job.task, id, delivery, read));
+      uncalled.set(at, refusalOf(job, id, delivery, read));
       if (isOrdered && delivery.key) blockedKeys.add(delivery.key);
     } else {
       const next = events.length + 1;
@@ -131,14 +132,12 @@ export function withoutEventFields(job: Job): Job {
 
 /**
  * Throws if a batch handler's result reports a failure, as that of `Promise.allSettled` or of an
- * AWS Lambda function does. Otherwise the failed events would be acknowledged. It first awaits an
- * array of promises, which `events.map(async ...)` returns.
+ * AWS Lambda function does. Otherwise the failed events would be acknowledged.
  */
 export async function throwReturnedFailure(result: unknown): Promise<void> {
-  const items: unknown[] = Array.isArray(result) ? result : [];
-  const hasPromise = items.some((item) => item && isPromise(item));
-  const settled = hasPromise ? await Promise.allSettled(items) : items;
-  const rejected = settled.find(isRejectedResult);
+  // A handler that groups its events may return an array of promises for each group.
+  const items: unknown[] = Array.isArray(result) ? result.flat() : [];
+  const rejected = (hasPromises(items) ? await awaitItems(items) : items).find(isRejectedResult);
   if (rejected) throw Object(rejected).reason;
   if (Object(result).batchItemFailures?.length > 0)
     throw new Error("the handler has returned batchItemFailures: call event.fail(error) instead");

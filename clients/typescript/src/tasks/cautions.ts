@@ -7,7 +7,7 @@ import { jobOnStack, slotJobs, slotName, type CallingJob } from "../common/calli
 import { mistake } from "../common/mistakes.js";
 import { formatPath, isPlain, keysOf, valueAt, type Path } from "../common/path.js";
 import { parseJSON } from "../common/payload.js";
-import { ask, tryOut, type Schema } from "../common/schema.js";
+import { ask, isPromise, tryOut, type Schema } from "../common/schema.js";
 import type { Strictness } from "../common/strictness.js";
 import { queuePath, segment, type Transport } from "../transport/transport.js";
 import type { HookOptions } from "./hooks.js";
@@ -63,7 +63,7 @@ export class Handlers {
         if (isGeneratorObject(result)) {
           throw mistake("the handler has returned a generator, whose code never runs");
         }
-        return result;
+        return hasPromises(result) ? await awaitItems(result) : result;
       } finally {
         this.#running--;
         slotJobs[index] = undefined;
@@ -184,5 +184,18 @@ export async function refuseSecondTransform(
     path: formatPath(path),
     problem: "this value is the schema's output, and the schema would transform it again",
     cure: "pass the original value from job.json(), or transform it in the handler",
+  });
+}
+
+/** Reports whether a handler's result is an array with promises, as `map(async ...)` returns. */
+export function hasPromises(result: unknown): result is unknown[] {
+  return Array.isArray(result) && result.some((item) => item && isPromise(item));
+}
+
+/** Like `Promise.all`, but it waits for all items, so that a retry overlaps with none of them. */
+export async function awaitItems(items: unknown[]): Promise<unknown[]> {
+  return (await Promise.allSettled(items)).map((item) => {
+    if (item.status === "rejected") throw item.reason;
+    return item.value;
   });
 }

@@ -1,5 +1,5 @@
 import { randomUUID } from "node:crypto";
-import { Reject } from "../common/control.js";
+import { Decline, Reject } from "../common/control.js";
 import type { Delivery } from "../common/delivery.js";
 import { invalid } from "../common/errors.js";
 import type { Log } from "../common/log.js";
@@ -13,6 +13,7 @@ import {
   type Schema,
   type Validation,
 } from "../common/schema.js";
+import { isRejected, type Job } from "../worker/job.js";
 import type { Checked } from "./arguments.js";
 
 const kindsMax = 100;
@@ -81,8 +82,10 @@ export interface ReadEvent extends Checked {
 }
 
 /** Returns the error of an event that has a `problem`. */
-export function refusalOf(subscriber: string, id: string, event: Delivery, read: ReadEvent): Error {
-  const text = `${subscriber} refuses the event ${id}: ${read.problem}`;
+export function refusalOf(job: Job, id: string, event: Delivery, read: ReadEvent): Error {
+  const text = `${job.task} refuses the event ${id}: ${read.problem}`;
+  // A newer worker may know the kind, so spare the event's attempts.
+  if (read.isUnknown && !isRejected(job, invalid(text))) return new Decline(text);
   // No deploy could read such an event. But with unlimited attempts, no event may be skipped.
   return read.isNotJSON && event.max_attempts > 0 ? new Reject(text) : invalid(text);
 }
@@ -179,11 +182,17 @@ export class EventReader {
       if (!this.#lacksKind(json) || (await this.#isSurelyOwn(json))) return { args: result.value };
       return { problem: `it lacks the field "${this.#selectsBy[0]}", which tells its kind` };
     }
-    if (await this.#isOtherKind(json)) return { isIgnored: true };
+    // A member's transform may throw for an event of another kind.
+    const own = await validateAll(membersOf(this.#schema!), json).catch(() => []);
+    const unlisted = [own, [result]].flatMap(unlistedInAll);
+    if (await this.#isOtherKind(json, unlisted)) return { isIgnored: true };
     const kind = this.#kindField && valueAt(json, [this.#kindField]);
     if (typeof kind !== "string" || !this.#refusesKind(result)) {
-      const isEnvelope = valueAt(json, ["specversion"]) !== undefined;
-      return { problem: describeIssues(result) + (isEnvelope ? envelopeAdvice : "") };
+      const problem = describeIssues(result);
+      if (valueAt(json, ["specversion"]) !== undefined)
+        return { problem: problem + envelopeAdvice };
+      const isUnknown = unlisted.some((field) => typeof valueAt(json, [field]) === "string");
+      return isUnknown ? { problem, isUnknown } : { problem };
     }
     this.#logSkipped(kind.slice(0, kindCharsMax));
     return { isIgnored: true };
@@ -202,16 +211,18 @@ export class EventReader {
     return !ofTopic!.issues && ofOthers.every(({ issues }) => issues);
   }
 
-  /** Reports whether the topic's schema lists the event's kind, and the subscriber's does not. */
-  async #isOtherKind(json: unknown): Promise<boolean> {
+  /**
+   * Reports whether the topic's schema lists the event's kind, and the subscriber's does not.
+   * `unlisted` names the fields whose values the subscriber's schema does not list.
+   */
+  async #isOtherKind(json: unknown, unlisted: string[]): Promise<boolean> {
     const ofTopic = this.#ofTopic;
     if (!ofTopic || ofTopic === this.#schema) return false;
     const own = membersOf(this.#schema!);
     if (json === null)
       return !(await validateAll([ofTopic], json))[0]!.issues && this.#selects(own);
     if (!isContainer(json)) return false;
-    const whole = await validateAll([this.#schema!], json);
-    for (const field of [await validateAll(own, json), whole].flatMap(unlistedInAll)) {
+    for (const field of unlisted) {
       const kind = json[field];
       const refuses = async (event: unknown) =>
         (await validateAll(membersOf(ofTopic), event)).map((each) =>

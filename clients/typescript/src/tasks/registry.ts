@@ -924,7 +924,7 @@ export class Registry {
     if (read.isIgnored) return undefined;
     return this.#wrap(job, () => {
       if (read.problem === undefined) return handler!(read.args, job);
-      throw refusalOf(job.task, job.eventId, deliveryOf(job), read);
+      throw refusalOf(job, job.eventId, deliveryOf(job), read);
     });
   }
 

@@ -5,6 +5,7 @@ const commentsAndTexts = /\/\/.*|\/\*[^]*?\*\/|(["'`])(?:\\[^]|(?!\1)[^\\])*\1/g
 const waits = "ask|waitForSignal|first|wait";
 const calls = `${waits}|step|options|call|start|map`;
 const loopProblem = "forEach does not await its callbacks: use for...of, or Promise.all with map";
+const mapProblem = "it drops the promises of map: pass them to Promise.all, and await that";
 // In code without semicolons, a line break between two words or values ends a statement too.
 const statementEnd = /[;{}]|(?<=[\w$)\]])(?<!\bawait)[ \t\r]*\n\s*(?=[\w$])/;
 /** Matches the end of an expression that is surely no stream. */
@@ -61,7 +62,25 @@ export function findUnawaitedLoop(source: string): string | undefined {
   const mayWait = (after: string) =>
     /\bnew Promise\b/.test(code) || /\bawait\b|\breturn\b(?!\s*[;}])/.test(after);
   const loops = asyncLoops(code, events).filter(({ body }) => /\bawait\b/.test(body));
-  return loops.some(({ after }) => !mayWait(after)) ? loopProblem : undefined;
+  if (loops.some(({ after }) => !mayWait(after))) return loopProblem;
+  const after = events && afterDroppedMap(source, code, events);
+  return after && !mayWait(after) ? mapProblem : undefined;
+}
+
+/**
+ * Returns the code that follows a statement `events.map(async ...)`. Such a statement may send a
+ * metric without waiting on purpose. So it counts only if it catches no error, and if nothing else
+ * uses the events.
+ */
+function afterDroppedMap(source: string, code: string, events: string): string | undefined {
+  const uses = source.match(/[\w$]+(?![\w$]|\.length\b)/g)!.filter((word) => word === events);
+  const map = /\.map\s*\((?=\s*async\b)/.exec(code);
+  if (!map || uses.length > 2 || /\bcatch\b/.test(code)) return undefined;
+  // An await does not wait for the items of an array.
+  const before = code.slice(0, map.index).replace(/\bawait\b/g, " ");
+  if (statementBefore(before).replace(sameKindCalls, "") !== events) return undefined;
+  const after = code.slice(closingOf(code, map.index + map[0].length - 1) + 1);
+  return /^\s*[;}]/.test(after) ? after : undefined;
 }
 
 /** Finds the calls of `forEach` with an async callback. `events` names a batch handler's array. */

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 import pydantic
 
+from .._job import Decline
 from .._strict import Strictness
 from .converter import Converter, write_json
 
@@ -23,17 +25,29 @@ class EventConverter(Converter):
     def __init__(self, strictness: Strictness, hint: Any) -> None:
         super().__init__(strictness, "event", hint)
 
-    def load_event(self, parsed: object, kind_field: str | None) -> dict[str, object]:
-        """Return the subscriber's keyword arguments, or {} for an event of an unknown kind."""
+    def load_event(
+        self,
+        parsed: object,
+        kind_field: str | None,
+        rejects: Callable[[Exception], bool] = lambda _: True,
+    ) -> dict[str, object]:
+        """Return the subscriber's keyword arguments, or {} for an unknown kind in `kind_field`.
+
+        Any other unknown kind is declined, because a newer worker may know it. But if `rejects`
+        says that the error makes the event dead, that error is raised.
+        """
         try:
             return {"event": self._read(write_json(parsed))}
         except ValueError as error:
-            has_kind = isinstance(parsed, dict) and isinstance(parsed.get(kind_field), str)
-            if kind_field and has_kind and _refuses_kind(error, kind_field):
+            fields = parsed.items() if isinstance(parsed, dict) else ()
+            unknown = [k for k, v in fields if isinstance(v, str) and _refuses_kind(error, k)]
+            if kind_field in unknown:
                 return {}
             refusal = self._refusal(error)
             if isinstance(parsed, dict) and "specversion" in parsed:
                 refusal = TypeError(f"{refusal}. {_ENVELOPE_ADVICE}")
+            elif unknown and not rejects(refusal):
+                raise Decline(str(refusal)) from None
             raise refusal from None
 
     def read_if_valid(self, text: str) -> list[object]:

@@ -245,7 +245,8 @@ class EventSignature(Signature):
         if self._selection.skips(event) or (event is None and selects and self._lacks_tombstones):
             return {}
         key = next((k for k in self._kind_keys if isinstance(event, dict) and k in event), None)
-        arguments = self.event.load_event(event, key)
+        job = running_task.get()
+        arguments = self.event.load_event(event, key, lambda error: not job or job.rejects(error))
         if not arguments and key:
             self._log_skipped_kind(event, key)
         if self._selection.is_missing_in(event) and not self._is_surely_own(event):
