@@ -30,9 +30,9 @@ type ErasureSpec struct {
 	// Topics are the topics in which the key is meant. All means every topic.
 	Topics []string `json:"topics,omitempty" max:"64"`
 	All    bool     `json:"all,omitempty"`
-	// Published says what happens to the jobs and events that the key's handlers
-	// have published without a key. If it is empty and the topics have any, the
-	// request is rejected.
+	// Published says what happens to the jobs and events that the key's
+	// handlers have published without a key. If it is empty and the topics have
+	// any, the request is rejected.
 	Published string `json:"published,omitempty"`
 }
 

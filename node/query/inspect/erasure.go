@@ -63,7 +63,9 @@ func ParseReceipt(a api.ErasureReceipt) (*op.Receipt, error) {
 			return nil, fmt.Errorf("%q is not a topic that an erasure can name: the dead letters of NAME are erased with NAME", name)
 		}
 	}
-	return &op.Receipt{ID: [16]byte(id), Begun: a.BegunMs, Key: op.KeyDigest(key), Job: a.Job, Topics: slices.Clone(a.Topics), ErasesPublished: a.ErasesPublished}, nil
+	return &op.Receipt{
+		ID: [16]byte(id), Begun: a.BegunMs, Key: op.KeyDigest(key), Job: a.Job, Topics: slices.Clone(a.Topics), ErasesPublished: a.ErasesPublished,
+	}, nil
 }
 
 // mayErase reports whether the caller may delete in all topics of a receipt.
