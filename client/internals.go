@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	"github.com/mortarmq/mortarmq/client/core"
@@ -171,12 +172,27 @@ func (x jobInternals) WorkerSlots() int {
 // IsStop reports whether a context has ended because its worker is stopping.
 func (jobInternals) IsStop(cause error) bool { return errors.Is(cause, errWorkerStopped) }
 
-// OutlastGrace makes a stop wait for the job beyond the default StopGrace. It
-// is for a job that an interruption would kill, and that has a time limit.
-func (x jobInternals) OutlastGrace() {
-	if x.j != nil {
-		x.j.outlastsGrace.Store(true)
+// OutlastGrace makes a stop wait for the job beyond the default StopGrace,
+// until release is called. It is for work that an interruption would fail
+// permanently, and that has a time limit. ok is false if the grace is over.
+func (x jobInternals) OutlastGrace() (release func(), ok bool) {
+	j := x.j
+	if j == nil || j.worker == nil {
+		return func() {}, true
 	}
+	j.worker.mu.Lock()
+	defer j.worker.mu.Unlock()
+	if j.isPastGrace {
+		return nil, false
+	}
+	j.awaited++
+	return sync.OnceFunc(func() {
+		j.worker.mu.Lock()
+		defer j.worker.mu.Unlock()
+		if j.awaited--; j.awaited == 0 && j.isPastGrace {
+			j.cancel(errDefaultGrace)
+		}
+	}), true
 }
 
 // StopCause returns the cause that IsStop recognizes.

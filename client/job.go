@@ -30,8 +30,11 @@ type job struct {
 	cancel    context.CancelCauseFunc // ends the context of the worker's handler
 	result    *jobResult              // nil without SetResult
 
-	confirmedAt   atomic.Int64 // the clock.Instant of the request that has granted the lease, or that has last confirmed it
-	outlastsGrace atomic.Bool  // see jobInternals.OutlastGrace
+	confirmedAt atomic.Int64 // the clock.Instant of the request that has granted the lease, or that has last confirmed it
+
+	// Guarded by worker.mu.
+	awaited     int  // the calls of jobInternals.OutlastGrace that are not released
+	isPastGrace bool // a stop has waited for the job beyond the default grace
 
 	onSettled  func(core.Settle) // see jobInternals.OnSettled
 	subscriber string            // see Delivery.Task

@@ -105,7 +105,9 @@ func (w *Worker) afterCallbacks(f func()) { f() }
 
 func (w *Worker) cancelHandlers(cause error) {
 	for _, j := range w.running {
-		if !errors.Is(cause, errDefaultGrace) || !j.outlastsGrace.Load() {
+		if errors.Is(cause, errDefaultGrace) && j.awaited > 0 {
+			j.isPastGrace = true
+		} else {
 			j.cancel(cause)
 		}
 	}

@@ -42,7 +42,7 @@ type WorkerOptions struct {
 	HandlerMax time.Duration
 	// StopGrace is how long a stop waits for running handlers before it ends
 	// their contexts. An error that a handler returns after that does not count
-	// as a failed attempt. Default 10 s, except that a task with both
+	// as a failed attempt. Default 10 s, except that a task or step with both
 	// AtMostOnce and a Timeout may run until that timeout.
 	StopGrace time.Duration
 

@@ -109,6 +109,53 @@ func TestStopAndAtMostOnce(t *testing.T) {
 	}
 }
 
+// Goal: an AtMostOnce step with a time limit outlasts the default grace, and
+// the next one is left unbegun.
+func TestStopAndAtMostOnceStep(t *testing.T) {
+	testtime.Slow(t, "it waits for the default grace")
+	t.Parallel()
+	app, _ := newApp(brokertest.Start(t).Client(), task.AppOptions{})
+	var began sync.WaitGroup
+	graceIsOver := make(chan struct{})
+	publish := func(name string, ofTask, ofStep time.Duration) task.Job[task.None] {
+		pays := task.Define[task.None, task.None](name, task.Options{Timeout: ofTask})
+		begin := sync.OnceFunc(began.Done)
+		pays.Handle(app, func(ctx context.Context, _ task.None) (task.None, error) {
+			for _, step := range []string{"a", "b"} {
+				_, err := task.StepWith(ctx, step, task.StepOptions{AtMostOnce: true, Timeout: ofStep}, func(ctx context.Context) (int, error) {
+					begin()
+					select {
+					case <-graceIsOver:
+					case <-ctx.Done():
+					}
+					return 1, ctx.Err()
+				})
+				if err != nil {
+					return task.None{}, err
+				}
+			}
+			return task.None{}, nil
+		})
+		began.Add(1)
+		return must(pays.Publish(t.Context(), app, task.None{}, task.PublishOptions{}))
+	}
+	ofTask, ofStep, endless := publish("task", time.Hour, 0), publish("step", 0, time.Hour), publish("endless", 0, 0)
+	stop := workWith(t, app, client.WorkerOptions{Slots: 3})
+	began.Wait()
+	go stop()
+	isBack := func(j api.Job) bool { return j.State != api.JobRunning }
+	await(t, endless, isBack)
+	close(graceIsOver)
+	for _, job := range []task.Job[task.None]{ofTask, ofStep} {
+		if await(t, job, isBack).State == api.JobDone {
+			t.Error("a step has begun after the grace")
+		}
+	}
+	work(t, app)
+	must(ofTask.Result(t.Context()))
+	must(ofStep.Result(t.Context()))
+}
+
 // Goal: a task's Chdir ends with its job, but not with that of another task.
 func TestChdir(t *testing.T) {
 	t.Chdir(t.TempDir())

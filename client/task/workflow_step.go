@@ -266,6 +266,16 @@ func (s *stepCall) attempt(ctx context.Context, saved *api.Step) (*api.Step, err
 		}
 		ctx = context.WithValue(ctx, meteredKey{}, true)
 	}
+	if s.isAwaitedAtStop() {
+		release, ok := unexported.Of(r.delivery).OutlastGrace()
+		if !ok {
+			// Leave the step to the next worker. The context ends when the
+			// running steps are saved.
+			<-r.ctx.Done()
+			return nil, r.ctx.Err()
+		}
+		defer release()
+	}
 	_, isClock := s.into.(*savedTime) // the step of Now has no effect to undo, so its start is not recorded
 	if saved == nil && (s.facts.Once || r.recordsStarts && !isClock) {
 		if _, err := r.send(ctx, request{Action: wire.WorkflowBeginStep, Name: s.name, Facts: r.encodeFacts(&s.call)}); err != nil {
@@ -284,6 +294,19 @@ func (s *stepCall) attempt(ctx context.Context, saved *api.Step) (*api.Step, err
 		return s.fail(ctx)
 	}
 	return s.save(ctx, value)
+}
+
+// isAwaitedAtStop reports whether a stop waits for the step, which it does if
+// the step has AtMostOnce and a time limit, unless it waits for the whole job.
+func (s *stepCall) isAwaitedAtStop() bool {
+	r := s.run
+	if !s.facts.Once || r.delivery == nil {
+		return false
+	}
+	if r.route.Timeout > 0 {
+		return !r.isAtMostOnce()
+	}
+	return s.opt.Timeout > 0
 }
 
 // delivery returns the job with the step's own count and limit of failures.

@@ -66,6 +66,28 @@ def where(then: str = "", until: str = "/") -> str:
     return before
 """
 
+STEPS = """
+import pathlib, mortarmq
+app = mortarmq.App(defaults={"queue": "jobs"})
+
+def send(name):
+    pathlib.Path(name).touch()
+    while not pathlib.Path("go").exists():
+        mortarmq.current_job().sleep(0.02)
+
+@app.task("pays", timeout=OF_TASK)
+def pays():
+    for name in "ab":
+        mortarmq.current_job().options(at_most_once=True, timeout=OF_STEP).step(name, send, name)
+
+@app.task("endless")
+def endless():
+    mortarmq.current_job().options(at_most_once=True).step("c", send, "endless")
+
+def work():
+    app.work(concurrency=2)
+"""
+
 
 @pytest.mark.parametrize("suspends", [False, True])
 def test_thawed_worker_begins_no_step(queue: mortarmq.Queue, spawn: Spawn, suspends: bool) -> None:
@@ -107,6 +129,32 @@ def test_stop_waits_for_at_most_once(
         assert endless.wait().state == "dead"
         go.set()
     assert timed.wait().state == state
+
+
+@pytest.mark.parametrize("timeouts", ['"1h", None', 'None, "1h"'])
+@pytest.mark.parametrize("is_supervised", [False, True])
+def test_stop_waits_for_at_most_once_step(
+    command: Command, spawn: Spawn, queue: mortarmq.Queue, timeouts: str, is_supervised: bool
+) -> None:
+    """Goal: a step with a time limit outlasts the grace, and the next one is left unbegun."""
+    Path("shop.py").write_text(f"OF_TASK, OF_STEP = {timeouts}\n{STEPS}")
+    pays, endless = (queue.publish({}, task=task) for task in ("pays", "endless"))
+    work = "main(['worker', 'shop', '--concurrency', '2'])" if is_supervised else "shop.work()"
+    worker = spawn(
+        "sys.path.insert(0, '.')\n"
+        "import shop\n"
+        "from mortarmq._command.main import main\n"
+        "from mortarmq._worker import leases\n"
+        f"leases.GRACE_SECONDS = 0\n{work}"
+    )
+    until(lambda: Path("a").exists() and Path("endless").exists())
+    worker.send_signal(signal.SIGTERM)
+    until(lambda: endless.info().state != "running")
+    Path("go").touch()
+    assert worker.wait() == 0
+    assert not Path("b").exists()
+    command("worker shop")
+    assert pays.wait().state == "done"
 
 
 def test_crashes_lose_no_callback(command: Command, mortarmq_client: mortarmq.Client) -> None:

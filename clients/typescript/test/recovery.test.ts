@@ -1,10 +1,12 @@
 // A worker does no harm after a freeze, at a stop, after a crash, or after a job's chdir.
 import assert from "node:assert/strict";
-import { realpathSync, writeFileSync } from "node:fs";
+import { mkdtempSync, realpathSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { dirname, join } from "node:path";
 import { describe, test, type TestContext } from "node:test";
 import type { Queue } from "mortarmq";
 import { commandWith } from "./command.js";
-import { newQueue, script, slow, until, work } from "./helpers.js";
+import { lookUp, newQueue, script, slow, until, work } from "./helpers.js";
 
 const app = `
 import { existsSync } from "node:fs";
@@ -31,6 +33,12 @@ for (const [name, timeout] of [["timed", "1h"], ["endless"]]) {
   app.task(name, { atMostOnce: true, timeout }, (_, job) => {
     console.log(name, "runs");
     return waitFor("go", job.signal);
+  });
+}
+for (const [name, ofTask, timeout] of [["task", "1h"], ["step", undefined, "1h"], ["neither"]]) {
+  app.task(name, { timeout: ofTask }, async (_, job) => {
+    const send = () => (console.log(name, "runs"), waitFor("go", job.signal));
+    for (const step of "ab") await job.options({ atMostOnce: true, timeout }).step(step, send);
   });
 }
 app.task("stuck", {}, () => (console.log("stuck runs"), waitFor("never")));
@@ -97,6 +105,34 @@ describe("recovery", { concurrency: 3, timeout: 600_000 }, () => {
         assert.equal(await run.exit, 0);
       },
     );
+  }
+
+  for (const isSupervised of [false, true]) {
+    test(`a stop waits for an atMostOnce step, supervised: ${isSupervised}`, slow, async (t) => {
+      const queue = newQueue();
+      const timed = [await publish(queue, "task"), await publish(queue, "step")];
+      const endless = await publish(queue, "neither");
+      const go = join(mkdtempSync(join(tmpdir(), "stop-")), "go");
+      t.after(() => rmSync(dirname(go), { recursive: true }));
+      const source = app
+        .replaceAll('"go"', JSON.stringify(go))
+        .replace("process.env.QUEUE", JSON.stringify(queue.name));
+      const flags = ["app.mjs", "--processes", "1", "--concurrency", "3"];
+      const url = `data:text/javascript,${encodeURIComponent(source)}`;
+      const run = isSupervised
+        ? commandWith({ files: { "app.mjs": source } }, t, queue, flags)
+        : script(t, queue, `(await import(${JSON.stringify(url)})).app.work({ [queue.name]: 3 });`);
+      await until(() => run.output.split(" runs").length === 4);
+      run.child.kill("SIGTERM");
+      await until(async () => (await endless.info()).state !== "running");
+      writeFileSync(go, "");
+      for (const job of timed) {
+        await until(async () => (await job.info()).state !== "running");
+        const steps = await lookUp(queue, job.id, "/steps");
+        assert.equal(steps.items!.map(({ name, state }) => `${name} ${state}`).join(), "a done");
+        assert.doesNotMatch(JSON.stringify(steps), /"name":"b"/);
+      }
+    });
   }
 
   test("crashes lose no callback", async (t) => {

@@ -75,8 +75,10 @@ function ownerOf(queue: string, hasCallbacks: boolean): Owner {
       if (job) job.hasTimedOut = true;
       send({ kind: "timeout", receipt });
     },
-    onFinality: ({ delivery: { receipt }, isUnrepeatable, isTimeoutFinal, hasFailedStep }) =>
-      send({ kind: "finality", receipt, isUnrepeatable, isTimeoutFinal, hasFailedStep }),
+    onFinality({ delivery, awaitedSteps, isUnrepeatable, isTimeoutFinal, hasFailedStep }) {
+      const finality = { awaitedSteps, isUnrepeatable, isTimeoutFinal, hasFailedStep };
+      send({ kind: "finality", receipt: delivery.receipt, finality });
+    },
     call({ receipt, job, task }, handler, hasTimeout) {
       const traced = () => origins.run({ receipt, job, task }, handler);
       if (!hasTimeout) return traced();
@@ -142,6 +144,9 @@ async function serve({ registry, setup }: Loaded): Promise<void> {
         if (!attempt) return;
         attempt.aborted = true;
         queues.get(attempt.owner.queue)!.runner.abort(attempt, order.code, order.message);
+      } else if (order?.kind === "past grace") {
+        const attempt = attempts.get(order.receipt);
+        if (attempt) attempt.isPastGrace = true;
       } else if (order?.kind === "failure") {
         const { job, text } = order;
         reportFailure(job, new Error(text));

@@ -43,7 +43,8 @@ export const deadlineOf = ({ since, renewedAt = since, timeoutMillis }: Placed):
 
 /** See `Executor.isAwaited`. */
 export const isAwaited = ({ attempt, timeoutMillis, askedAt }: Placed): boolean =>
-  Boolean(attempt.isUnrepeatable) && timeoutMillis < Infinity && askedAt === Infinity;
+  askedAt === Infinity &&
+  Boolean(attempt.awaitedSteps || (attempt.isUnrepeatable && timeoutMillis < Infinity));
 
 export interface ChildEvents {
   onReady(manifest: Manifest): void;
@@ -292,9 +293,8 @@ export class Child {
     } else if (report.kind === "directory changed") {
       if (this.state === "serving") this.state = "retiring";
     } else if (report.kind === "finality") {
-      const { isUnrepeatable, isTimeoutFinal, hasFailedStep } = report;
       const job = this.jobs.get(report.receipt);
-      if (job) Object.assign(job.attempt, { isUnrepeatable, isTimeoutFinal, hasFailedStep });
+      if (job) Object.assign(job.attempt, report.finality);
     } else if (report.kind === "called") {
       this.callbacks.get(report.receipt)?.();
       this.callbacks.delete(report.receipt);

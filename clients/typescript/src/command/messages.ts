@@ -5,6 +5,7 @@ import type { ClientOptions } from "../transport/nodes.js";
 import type { Outcome } from "../worker/leases.js";
 import type { AbortCode } from "../worker/run.js";
 import type { LogPart } from "../worker/run-log.js";
+import type { Finality } from "../worker/run.js";
 import type { RetriedStep } from "../workflows/store.js";
 import type { Packed } from "./packing.js";
 
@@ -32,6 +33,7 @@ export type Order =
     }
   | { kind: "settled"; queue: string; delivery: Delivery; outcome: Outcome }
   | { kind: "confirmed"; receipt: string }
+  | { kind: "past grace"; receipt: string }
   | { kind: "exit" };
 
 /** The run whose code has thrown an error that nothing has caught. */
@@ -54,13 +56,7 @@ export type Report =
   | { kind: "directory changed" }
   | { kind: "loaded"; file: string; mtimeMs: number }
   | { kind: "reported" }
-  | {
-      kind: "finality";
-      receipt: string;
-      isUnrepeatable?: boolean;
-      isTimeoutFinal?: boolean;
-      hasFailedStep?: boolean;
-    }
+  | { kind: "finality"; receipt: string; finality: Finality }
   | { kind: "called"; receipt: string }
   | { kind: "dying"; text: string; origin?: Origin };
 

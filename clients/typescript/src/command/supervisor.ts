@@ -141,6 +141,12 @@ export class Supervisor implements Executor, ChildEvents {
     );
   }
 
+  endGrace({ delivery: { receipt } }: Attempt): void {
+    for (const child of this.#children) {
+      if (child.jobs.has(receipt)) child.send({ kind: "past grace", receipt });
+    }
+  }
+
   abandon(attempts: Attempt[]): void {
     for (const child of this.#children) {
       // Such a process is killed by `tick`, once the job that the stop waits for has ended.

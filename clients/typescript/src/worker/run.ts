@@ -56,7 +56,7 @@ export interface Owner {
    * call.
    */
   call?(delivery: Delivery, handler: () => unknown, hasTimeout: boolean): unknown;
-  /** The attempt's `isUnrepeatable`, `isTimeoutFinal` or `hasFailedStep` has changed. */
+  /** One of the attempt's fields of `Finality` has changed. */
   onFinality?(attempt: Attempt): void;
   /**
    * Called when a workflow begins its first step. If the job has a timeout, it is also called
@@ -71,12 +71,10 @@ export interface Owner {
   onAbort?(receipt: string, reason: MortarMQError): void;
 }
 
-/** One delivery of a job, until it has an outcome. */
-export interface Attempt {
-  delivery: Delivery;
-  owner: Owner;
-  /** The owner no longer wants it to run. */
-  aborted: boolean;
+/** The facts about a run that decide what its interruption or failure costs. */
+export interface Finality {
+  /** The number of `atMostOnce` steps with a time limit that have begun, and are not saved yet. */
+  awaitedSteps?: number;
   /**
    * The job has `atMostOnce` and its start is recorded, so it must not run again. This is cleared
    * if the handler fails in a way that allows a retry.
@@ -89,6 +87,16 @@ export interface Attempt {
    * the job no attempt.
    */
   hasFailedStep?: boolean;
+}
+
+/** One delivery of a job, until it has an outcome. */
+export interface Attempt extends Finality {
+  delivery: Delivery;
+  owner: Owner;
+  /** The owner no longer wants it to run. */
+  aborted: boolean;
+  /** A stop has waited for the attempt beyond the grace period. */
+  isPastGrace?: boolean;
   start?: RecordedStart;
   /** The handler's arguments, and its result or error. They are kept for `onSettled`. */
   end?: { json: string; value?: unknown; error?: unknown };
@@ -292,6 +300,21 @@ export class Run implements JobLink, Host, LogContext {
     await attempt.start.record();
     attempt.isUnrepeatable = true;
     attempt.owner.onFinality?.(attempt);
+  }
+
+  outlastGrace<T>(step: () => Promise<T>): Promise<T> | undefined {
+    const attempt = this.#attempt;
+    if (attempt.isUnrepeatable && this.timeout) return step(); // a stop waits for the whole job
+    if (attempt.isPastGrace) return undefined;
+    const count = (change: number) => {
+      attempt.awaitedSteps = (attempt.awaitedSteps ?? 0) + change;
+      attempt.owner.onFinality?.(attempt);
+    };
+    count(1);
+    // Return the step's own promise, because a longer chain could change the order of results.
+    const running = step();
+    running.finally(() => count(-1)).catch(() => {});
+    return running;
   }
 
   confirmLease(): Promise<void> | undefined {

@@ -36,9 +36,11 @@ export interface Executor {
   abort(attempt: Attempt, code: AbortCode, message: string): void;
   /**
    * Reports whether a stop waits for the attempt beyond the default grace, because an abort would
-   * kill it, and its timeout has yet to pass.
+   * kill it or its step, and its timeout has yet to pass.
    */
   isAwaited(attempt: Attempt): boolean;
+  /** Sets `isPastGrace` where the handler runs, so that it begins no further `atMostOnce` step. */
+  endGrace(attempt: Attempt): void;
   /** Logs the summary of the warnings that were left out. */
   summarize?(): void;
   /** Ends aborted attempts without waiting for their handlers. */
@@ -125,7 +127,12 @@ export class Runner implements Executor {
 
   isAwaited(attempt: Attempt): boolean {
     const run = this.#runs.get(attempt);
-    return Boolean(attempt.isUnrepeatable && run?.timeout && !run.reason);
+    if (!run || run.reason) return false;
+    return Boolean(attempt.awaitedSteps || (attempt.isUnrepeatable && run.timeout));
+  }
+
+  endGrace(attempt: Attempt): void {
+    attempt.isPastGrace = true;
   }
 
   summarize(): void {

@@ -34,8 +34,8 @@ export interface WorkerOptions {
    */
   lease?: Duration;
   /**
-   * How long running jobs may take to finish when the worker closes. Default 30 s, but a task with
-   * `atMostOnce` and a `timeout` gets that timeout.
+   * How long running jobs may take to finish when the worker closes. Default 30 s, but a task or
+   * step with `atMostOnce` and a `timeout` gets that timeout.
    */
   grace?: Duration;
   /** The shared group from which to receive jobs, instead of the queue's default group. */
@@ -247,6 +247,7 @@ export class Worker {
   #endGrace(attempts: Attempt[], isDefault: boolean): void {
     const isRunning = (attempt: Attempt) => this.#attempts.has(attempt.delivery.receipt);
     const awaited = new Set(attempts.filter((each) => isDefault && this.#executor.isAwaited(each)));
+    for (const attempt of awaited) this.#executor.endGrace(attempt);
     const due = attempts.filter((attempt) => !awaited.has(attempt));
     for (const attempt of due) this.#abort(attempt, "SHUTDOWN", "the worker is closing");
     setTimeout(() => {

@@ -85,6 +85,11 @@ export interface Host extends Start {
    * Returns undefined for a lease that is certain.
    */
   confirmLease(): Promise<void> | undefined;
+  /**
+   * Runs a step that an abort would fail permanently, and makes a stop wait for it. Once the grace
+   * period is over, it returns undefined instead.
+   */
+  outlastGrace<T>(step: () => Promise<T>): Promise<T> | undefined;
   /** Why the job's signal has aborted. */
   readonly reason: MortarMQError | undefined;
   /** Whether the handler has returned, and the job is done. */

@@ -1,5 +1,5 @@
 import { createHash, randomUUID } from "node:crypto";
-import { setMaxListeners } from "node:events";
+import { once, setMaxListeners } from "node:events";
 import { performance } from "node:perf_hooks";
 import { Reject } from "../common/control.js";
 import { attemptsOf, type Attempts } from "../common/delivery.js";
@@ -14,7 +14,7 @@ import { senders, type Sender } from "../common/sender.js";
 import { findTracer } from "../common/tracing.js";
 import { spendingOf } from "./costs.js";
 import { StepTimeout, type Failures } from "./failures.js";
-import type { Session } from "./session.js";
+import type { Host, Session } from "./session.js";
 import { clockOptions } from "./step-options.js";
 import {
   encodeValue,
@@ -144,7 +144,21 @@ export class Steps {
   /**
    * Runs a step. The broker records its failures, and counts them against the step's own attempts.
    */
-  async run(call: StepCall, saved: Saved): Promise<Step> {
+  run(call: StepCall, saved: Saved): Promise<Step> {
+    const { host } = this.#session;
+    if (!host || !call.facts.once || !(call.options?.timeout || host.timeout)) {
+      return this.#run(call, saved);
+    }
+    return host.outlastGrace(() => this.#run(call, saved)) ?? this.#awaitAbort(host);
+  }
+
+  /** Leaves a step to the next worker. The abort comes when the running steps are saved. */
+  async #awaitAbort(host: Host): Promise<never> {
+    if (!host.reason) await once(host.controller.signal, "abort");
+    throw this.#session.stop(host.reason!);
+  }
+
+  async #run(call: StepCall, saved: Saved): Promise<Step> {
     const { delivery, host, notebook } = this.#session;
     const { name, options, facts } = call;
     const retried: RetriedStep = options ? { name, ...encodeRetries(options) } : { name };

@@ -4,10 +4,11 @@ The supervisor sends        This process sends
   start NUMBER DELIVERY       ready TIMEOUTS CAN_INTERRUPT VERSION HAS_CALLBACKS
   cancel NUMBER REASON        done NUMBER OUTCOME NEEDS_RESULT HAS_SIGNALS
   settled DELIVERY OUTCOME    called RECEIPT
-  exit                        progress NUMBER JSON
-                              marks NUMBER OUTCOMES_BY_POSITION SUSPECTS
+  past grace NUMBER           progress NUMBER JSON
+  exit                        marks NUMBER OUTCOMES_BY_POSITION SUSPECTS
                               final timeout NUMBER
                               unrepeatable NUMBER BOOL
+                              awaited step NUMBER NAME BOOL
                               failed step NUMBER BOOL
                               waits NUMBER BOOL
                               began NUMBER
@@ -171,6 +172,10 @@ class _Child:
                     for job, reported in self._jobs.items():
                         if reported.number == number and not job.cancelled:
                             self._runner.cancel(job, reason)
+                case "past grace", number:
+                    for job, reported in self._jobs.items():
+                        if reported.number == number:
+                            self._runner.end_grace(job)
                 case "settled", item, plain:
                     # The job may be unknown here, if the child that ran it has exited.
                     job = self._unsettled.pop(item["receipt"], HeldJob(item))

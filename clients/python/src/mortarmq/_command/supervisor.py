@@ -287,6 +287,13 @@ class Supervisor:
                     deadline = child.deadlines.get(number, math.inf)
                     child.deadlines[number] = min(deadline, time.monotonic())
 
+    def end_grace(self, job: HeldJob) -> None:
+        job.is_past_grace = True
+        for child in self._children:
+            for number, running in child.jobs.items():
+                if running is job:
+                    child.link.send("past grace", number)
+
     async def close(self) -> None:
         self._closing = True
         self._family.stop_forking()
@@ -427,6 +434,8 @@ class Supervisor:
                     child.renew_timeout(number)
                 case "step", number, name, step:
                     child.jobs[number].set_open_step(name, step)
+                case "awaited step", number, name, is_awaited:
+                    child.jobs[number].set_awaited_step(name, is_awaited)
                 case "log", number, line:
                     child.jobs[number].add_to_log(line)
                 case "stuck", number, error, plain:

@@ -100,6 +100,8 @@ class HeldJob:
     is_unrepeatable = False
     #: The job's task has a `timeout`. Unlike `timeout` below, it is also set in the supervisor.
     has_timeout = False
+    #: A stop has waited for the job beyond the grace period.
+    is_past_grace = False
     #: Limits the warnings of the job's worker. Without a worker, all of them are logged.
     repeats: Repeats | None = None
     #: The process that ran the job has ended before the job did.
@@ -278,6 +280,11 @@ class HeldJob:
         return RunClock()
 
     @lazy
+    def awaited_steps(self) -> set[str]:
+        """The `at_most_once` steps with a time limit that have begun, and are not saved yet."""
+        return set()
+
+    @lazy
     def open_steps(self) -> dict[str, tuple[int, JSON]]:
         """The running steps that count their own attempts, by name.
 
@@ -361,6 +368,21 @@ class HeldJob:
     def set_unrepeatable(self, is_unrepeatable: bool) -> None:
         self.is_unrepeatable = is_unrepeatable
         self._tell("unrepeatable", is_unrepeatable)
+
+    @contextmanager
+    def awaiting_step(self, name: str) -> Iterator[None]:
+        self.set_awaited_step(name, True)
+        try:
+            yield
+        finally:
+            self.set_awaited_step(name, False)
+
+    def set_awaited_step(self, name: str, is_awaited: bool) -> None:
+        if is_awaited:
+            self.awaited_steps.add(name)
+        else:
+            self.awaited_steps.discard(name)
+        self._tell("awaited step", str.__str__(name), is_awaited)
 
     def note_interruption(self, step: str) -> None:
         if self.cancelled:

@@ -163,8 +163,9 @@ class Lease:
 
 
 def _is_awaited(job: HeldJob) -> bool:
-    """Report whether a stop waits for the job: a cancel would kill it, and it has a time limit."""
-    return job.is_unrepeatable and job.has_timeout and not job.cancelled
+    """Report whether a stop waits for the job: it or its step runs once, and has a time limit."""
+    is_at_risk = job.awaited_steps or (job.is_unrepeatable and job.has_timeout)
+    return bool(is_at_risk) and not job.cancelled
 
 
 def _note_unknown(leases: list[Lease]) -> None:
@@ -289,13 +290,14 @@ class Leases:
         if self.running() and self._slots.logs_stop:
             note(WARNING, "stopping: waiting up to %g s for running jobs", seconds)
         await self._until(lambda: not self.running() or self._stops > 1, seconds)
-        for lease in self._in(State.RUNNING):
-            if grace is None and _is_awaited(lease.job):
-                note(INFO, "job %s runs at most once, so it gets its timeout", lease.job.label)
-            else:
-                self._cancel(lease.job, "shutdown")
         # Wait for the jobs of other queues too, because closing the runner would kill them.
         while grace is None and self._stops == 1 and self._slots.has_awaited_job():
+            for job in [lease.job for lease in self._in(State.RUNNING)]:
+                if not _is_awaited(job):
+                    self._cancel(job, "shutdown")
+                elif not job.is_past_grace:
+                    note(INFO, "job %s has at_most_once, so it gets its timeout", job.label)
+                    self._runner.end_grace(job)
             await self._until(lambda: self._stops > 1, _POLL_SECONDS)
         for lease in self._in(State.RUNNING):
             self._cancel(lease.job, "shutdown")

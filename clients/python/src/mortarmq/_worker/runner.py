@@ -91,6 +91,9 @@ class Runner(Protocol):
     def cancel(self, job: HeldJob, reason: CancelReason) -> None:
         """Tell the job's handler to stop. The job need not have started."""
 
+    def end_grace(self, job: HeldJob) -> None:
+        """Set `is_past_grace`, so that the handler begins no further `at_most_once` step."""
+
     async def close(self) -> None:
         """Stop all handlers that can be stopped. No job starts afterwards. It is idempotent."""
 
@@ -268,6 +271,9 @@ class LocalRunner:
                 text = "job %s has not stopped, so its slot takes no other job until it returns"
                 warn = partial(note, logging.WARNING, text, job.label)
                 run.timer = io_loop().call_later(STALL_SECONDS, warn)
+
+    def end_grace(self, job: HeldJob) -> None:
+        job.is_past_grace = True
 
     def _abandon(self, job: HeldJob) -> None:
         run = self._runs.get(job)

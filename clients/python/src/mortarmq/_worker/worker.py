@@ -67,7 +67,7 @@ class WorkerOptions(TypedDict, total=False):
     grace: Duration | None
     """How long running jobs may continue when the worker stops.
 
-    The default is 30 seconds, but a task with `at_most_once` and a `timeout` gets that timeout.
+    The default is 30 seconds, but a task or step with `at_most_once` and a `timeout` gets that.
     """
     group: str | None
     """A shared group to use instead of the queue's default group. Its jobs cannot be workflows."""

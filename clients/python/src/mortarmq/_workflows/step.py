@@ -118,6 +118,17 @@ class Step:
         is_used_up = self.has_ended or ("once" in self.facts and self.record)
         return bool(self._options.get("metered") and self._run.job.backend and not is_used_up)
 
+    async def outlast_grace(self) -> contextlib.AbstractContextManager[None]:
+        """Return a block for which a stop waits, if the step has `at_most_once` and a timeout."""
+        job = self._run.job
+        # A stop waits for the whole of a job that has both `at_most_once` and a timeout.
+        has_limit = not job.is_unrepeatable if job.has_timeout else self._options.get("timeout")
+        if "once" not in self.facts or self.record or not has_limit:
+            return contextlib.nullcontext()
+        # Leave a new step to the next worker. The cancel comes when the running steps are saved.
+        await self._run.until(lambda: not job.is_past_grace)
+        return job.awaiting_step(self._name)
+
     async def begin(self) -> None:
         """Record the step's start, if `at_most_once` or the job's hooks need that.
 

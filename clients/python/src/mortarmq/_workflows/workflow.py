@@ -453,7 +453,7 @@ class Workflow(Run):
             self._metered.add(name)
             self.failures.abandoned.discard(name)
             await self._open_waits().wait_for_budget(name, self._leftovers.open[self.branch()])
-        with await self.work():
+        with await self.work(), await step.outlast_grace():
             if not step.has_ended:
                 self.failures.abandoned.discard(name)
                 await self._save_decisions()

@@ -255,5 +255,8 @@ class _Runner:
         job.cancel_reason = reason
         self.on_cancel(job)
 
+    def end_grace(self, job: HeldJob) -> None:
+        pass
+
     async def close(self) -> None:
         pass
