@@ -6,6 +6,7 @@ import os
 import signal
 import time
 from pathlib import Path
+from unittest.mock import Mock
 
 from celery import Celery, Task, signals
 from celery.app.task import Context
@@ -13,13 +14,17 @@ from celery.exceptions import Reject
 from kombu import Exchange, Queue
 from kombu.common import Broadcast
 
-import mortarmq.celery  # noqa: F401
+import mortarmq.celery
+from mortarmq._queues.cluster import Cluster
 
 app = Celery("shop")
 app.conf.update(json.loads(os.environ["SHOP_CONFIG"]))
 if os.environ.get("SHOP_ROUTES"):
     feeds = Queue("feeds", Exchange("news", "topic"), "feed.#")
     app.conf.task_queues = [Queue("celery"), feeds, Broadcast("everyone")]
+if os.environ.get("SHOP_OLD_FORMAT"):  # a broker that cannot store a task's start
+    error = mortarmq.ConflictError("the format is too old", "METADATA_READ_ONLY", 503)
+    Cluster.save = Mock(side_effect=error)
 
 
 def note(text: str) -> None:

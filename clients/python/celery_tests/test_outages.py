@@ -115,3 +115,13 @@ def test_a_postponed_task_still_begins_at_most_once(site):
     kill(worker)
     site.worker()
     assert (outcome(second), notes()["began second"]) == ("WorkerLostError", 1)
+
+
+def test_a_task_whose_start_is_rejected_waits(site, monkeypatch):
+    """Goal: the worker does not get the task again immediately, and fail in a tight loop."""
+    monkeypatch.setenv("SHOP_OLD_FORMAT", "1")
+    site.worker()
+    site.send("early", "rejected")
+    until(lambda: "does not start" in Path("w1@test.log").read_text())
+    assert outcome(site.send("late", "other")) == "other"
+    assert [job.attempts for job in site.queue.jobs() if job.task == "early"] == [1]

@@ -23,7 +23,7 @@ from .._worker.outcomes import RELEASE, Nack, Outcome, error_text
 from ._deliveries import Deliveries, Delivery
 from ._room import Parent
 from ._settings import Settings
-from ._start import Lease, Mark, Postponed, Start, Withdrawn, step_name, void_name
+from ._start import Lease, Mark, Postponed, Rejected, Start, Withdrawn, step_name, void_name
 
 REVOKED = b"revoked or expired"
 _RECOVERIES = {
@@ -184,6 +184,8 @@ class Run:
             # Record both the start and the step that voids it. Workers of 0.9.0 know only the
             # first, so they treat the task as started, and never run it.
             return Nack(release=True, step_requests=_begin(self._step, void_name(self._step)))
+        if isinstance(error, Rejected):  # an immediate redelivery would be rejected again
+            return Nack(release=True, delay="30s")
         if isinstance(error, Withdrawn):
             return RELEASE
         if isinstance(error, Retry):  # Celery has published a new job

@@ -37,6 +37,10 @@ class Postponed(Withdrawn):
     """The task does not begin, because the wait for the broker would use up its time limit."""
 
 
+class Rejected(Withdrawn):
+    """The task does not begin, because the broker has rejected the record of its start."""
+
+
 def step_name(job: str, postponements: int = 0) -> str:
     """Return the name of the step that records a task's start.
 
@@ -83,7 +87,7 @@ class Mark(NamedTuple):
                     time.sleep(0.1)
                 else:
                     log.warning("job %s does not start: %s", self.job, error)
-                    return False
+                    raise Rejected from None
 
     def _save(self, step: str, deadline: float | None) -> bool:
         item = {"receipt": self.receipt, "name": step, "begin": True}
