@@ -13,6 +13,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client/admin"
 	"github.com/mortarmq/mortarmq/cmd/internal/version"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 func init() { cobra.EnableCommandSorting = false } // the help lists commands in the order of commands()
@@ -101,6 +102,9 @@ func (c *call) leaf(row *command) *cobra.Command {
 		if !row.takes(len(args)) {
 			return fmt.Errorf("usage: mortarmq %s", strings.TrimSpace(row.name+" "+row.args))
 		}
+		if len(args) > 1 && strings.Contains(row.args, "JOB") {
+			args[1] = withoutQueue(args[0], args[1])
+		}
 		c.command, c.columns, c.values, c.args = row, row.columns, values, args
 		return c.resolvePaths(cmd.Flags())
 	}
@@ -116,6 +120,16 @@ func (c *call) leaf(row *command) *cobra.Command {
 		})
 	}
 	return cmd
+}
+
+// withoutQueue returns the id in arg if that is QUEUE:ID, as django.tasks
+// writes it. Any other argument, such as a signal's name, stays as it is.
+func withoutQueue(queue, arg string) string {
+	id := strings.TrimPrefix(arg, queue+":")
+	if _, err := wire.ParseJobID(id); err != nil {
+		return arg
+	}
+	return id
 }
 
 // branch makes cmd a command that needs a subcommand.

@@ -21,6 +21,8 @@ func TestJobs(t *testing.T) {
 	}
 	b.steps([]step{
 		{"jobs show q " + ids[2], exitOK, "value\tunwanted"},
+		{"jobs show q q:" + ids[2], exitOK, "value\tunwanted"}, // as django.tasks writes an id
+		{"erase q q:" + ids[2] + " --dry-run", exitOK, "q"},
 		{"jobs signal q " + ids[2] + " go 17 --id a", exitOK, "\tfalse"},
 		{"jobs signal q " + ids[2] + " go 17 --id a", exitOK, "\ttrue"},
 		{"jobs signal q " + ids[2] + " go yes", exitUsage, "must be JSON"},

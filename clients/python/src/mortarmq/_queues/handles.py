@@ -155,6 +155,8 @@ class AsyncJobHandle(Handle):
     """Refers to a published job. `await job` is short for `await job.result()`."""
 
     def __init__(self, job: JobRef, strictness: Strictness | None = None) -> None:
+        if ":" in str(job.id):  # django.tasks writes an id as QUEUE:ID
+            job = job._replace(id=str(job.id).removeprefix(f"{job.queue}:"))
         self._job = job
         self._strictness = strictness or job.connection.strictness
         self._task_of_result: str | None = None  # the job's task, once `result` has seen it
@@ -428,7 +430,7 @@ class JobHandle(Handle):
     def __init__(self, job: JobRef, strictness: Strictness | None = None) -> None:
         self._async = AsyncJobHandle(job, strictness)
         self._strictness = strictness or job.connection.strictness
-        self.id = job.id
+        self.id = self._async.id
         self.deduplicated = job.deduplicated
         """True if the job already existed, so that this publish stored nothing new.
 

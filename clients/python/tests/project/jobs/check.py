@@ -95,6 +95,7 @@ def check() -> None:
     large, too_large = repeat.enqueue("x" * 70_000, 0), repeat.enqueue("x", 5_000_000)
     failed, retried = fail_once.enqueue(), fail_once.using(backend="retried").enqueue()
     assert repeat.get_result(done.id) == done
+    assert app.client.queue("other").job(done.id).info().state == "ready"
     assert [job.priority for job in app.client.queue("other").jobs()] == ["highest"]
     with pytest.raises(TypeError, match="typo"):
         repeat.enqueue("x", 1, typo=1)
