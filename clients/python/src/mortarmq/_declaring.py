@@ -17,7 +17,15 @@ from types import ModuleType
 from typing import Any
 
 # These names count wherever they come from, since an app may also be handed to a module.
-_TELLING = {"task", "shared_task", "subscriber", "__import__", "__path__", "exec", "import_string"}
+_DECLARING_NAMES = {
+    "task",
+    "shared_task",
+    "subscriber",
+    "__import__",
+    "__path__",
+    "exec",
+    "import_string",
+}
 _IMPORTERS = {"importlib", "pkgutil", "runpy", "__main__"}
 _FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
 
@@ -57,7 +65,7 @@ def _run_by_import(node: ast.AST) -> Iterator[ast.AST]:
 def _name_in(node: ast.AST) -> str:
     """Return the variable or the telling attribute that `node` reads, or ""."""
     if isinstance(node, ast.Attribute):
-        return node.attr if node.attr in _TELLING else ""
+        return node.attr if node.attr in _DECLARING_NAMES else ""
     return node.id if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Load) else ""
 
 
@@ -89,7 +97,7 @@ class Sources:
             used.update(map(_name_in, inner))
         sources = [module for bound, module in self._imports(name, nodes) if bound in used]
         sources += [module for _, module in self._imports(name, inner)]
-        return bool(used & _TELLING) or self._leads_to_library(sources)
+        return bool(used & _DECLARING_NAMES) or self._leads_to_library(sources)
 
     def imports_declaring(self, name: str) -> bool:
         """Report whether the module imports one that may declare, and that is not loaded yet."""
@@ -137,7 +145,7 @@ class Sources:
                 if (tree := self._tree(name)) is None:
                     return True
                 nodes = list(ast.walk(tree))
-                if any(_name_in(node) in _TELLING for node in nodes):
+                if any(_name_in(node) in _DECLARING_NAMES for node in nodes):
                     return True
                 modules += {module for _, module in self._imports(name, nodes)} - {*modules}
             elif package not in sys.stdlib_module_names and package in self._users:

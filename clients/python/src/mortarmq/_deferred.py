@@ -55,8 +55,7 @@ def import_deferred(known: Iterable[str]) -> None:
             try:
                 _import(name)
             except Exception as error:
-                error.add_note(_ADVICE.format(name))
-                raise
+                raise ImportError(_ADVICE.format(name), name=name) from error
 
 
 def _is_installed(package: str) -> bool | None:

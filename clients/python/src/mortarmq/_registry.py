@@ -209,15 +209,13 @@ class Registry:
         names_of_app = {"app": self.name or "", "former_names": list(self.former_names)}
         return names_of_app | {"queues": queues, "topics": topics}
 
-    def import_deferred(self, *modules: str) -> None:
-        """Define the tasks behind lazy imports. A declaration without them would remove them."""
-        functions = [task.function for task in list(self.tasks.values())]
-        import_deferred([*modules, *(getattr(f, "__module__", None) or "" for f in functions)])
-
-    def check(self) -> None:
+    def check(self, *modules: str) -> None:
+        """Validate all tasks. `modules` belong to the application, like those of its tasks."""
         if self.connection.eager:
             raise ValueError("the app is eager, so it uses no broker or worker: set eager=False")
-        self.import_deferred()
+        # Define the tasks behind lazy imports. A declaration without them would remove them.
+        functions = [task.function for task in list(self.tasks.values())]
+        import_deferred([*modules, *(getattr(f, "__module__", None) or "" for f in functions)])
         for task in self.tasks.values():
             task.check()
 

@@ -57,11 +57,9 @@ def load_app(target: str) -> App:
         advice = f"; try {' or '.join(apps)}" if apps else ""
         raise CommandError(f"{name} has no mortarmq.App named {attribute!r}{advice}")
     try:
-        registry_of(app).import_deferred(name)
-    except Exception as error:
+        registry_of(app).check(name)
+    except ImportError as error:
         raise CommandError(f"cannot import {name}:\n{describe_failure(error)}") from None
-    try:
-        registry_of(app).check()
     except (NameError, TypeError, ValueError) as error:
         raise CommandError(str(error)) from None
     return app
