@@ -5,15 +5,15 @@ package fingerprint
 
 import (
 	"cmp"
-	"encoding"
 	"encoding/json"
-	jsonv2 "encoding/json/v2"
 	"fmt"
 	"maps"
 	"reflect"
 	"slices"
 	"strings"
 	"sync"
+
+	"github.com/mortarmq/mortarmq/client/task/internal/roundtrip"
 )
 
 // fieldBytesMax limits the size of Fields.JSON. A larger type gets no JSON and
@@ -71,7 +71,7 @@ func (f *Fields) add(t reflect.Type, indexes map[reflect.Type]int) int {
 	case reflect.Struct:
 		// Skip a type with its own decoder, which may still accept its old
 		// field names.
-		if implements[json.Unmarshaler](t) || implements[jsonv2.UnmarshalerFrom](t) || implements[encoding.TextUnmarshaler](t) || len(jsonFields(t)) == 0 {
+		if roundtrip.DecodesItself(t) || len(jsonFields(t)) == 0 {
 			break
 		}
 		own := structFields{}

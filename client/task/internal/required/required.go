@@ -7,15 +7,15 @@ package required
 
 import (
 	"cmp"
-	"encoding"
 	"encoding/json"
-	jsonv2 "encoding/json/v2"
 	"fmt"
 	"reflect"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
+
+	"github.com/mortarmq/mortarmq/client/task/internal/roundtrip"
 )
 
 // Check returns an error if data, from which v was decoded, lacks a required
@@ -74,7 +74,7 @@ func (s *search) visitFields(v reflect.Value) error {
 
 func (s *search) visitPart(name string, v reflect.Value, isRequired bool) error {
 	s.path = append(s.path, name)
-	if isRequired && v.IsZero() && s.isMissing(decodesItself(v.Type())) {
+	if isRequired && v.IsZero() && s.isMissing(roundtrip.DecodesItself(v.Type())) {
 		return fmt.Errorf("it lacks the field %.200q: if that is optional, make it a pointer, or give it the option omitzero", strings.Join(s.path, "."))
 	}
 	err := s.visit(v)
@@ -132,7 +132,7 @@ func fieldsOf(t reflect.Type) []field {
 		return known.([]field)
 	}
 	var fields []field
-	for i := 0; i < t.NumField() && !decodesItself(t); i++ {
+	for i := 0; i < t.NumField() && !roundtrip.DecodesItself(t); i++ {
 		f := t.Field(i)
 		tag := f.Tag.Get("json")
 		words := strings.Split(tag, ",")
@@ -154,10 +154,4 @@ var nilable = []reflect.Kind{reflect.Pointer, reflect.Slice, reflect.Map, reflec
 
 func mayHaveFields(t reflect.Type) bool {
 	return slices.Contains([]reflect.Kind{reflect.Struct, reflect.Pointer, reflect.Slice, reflect.Array, reflect.Map}, t.Kind())
-}
-
-func decodesItself(t reflect.Type) bool {
-	p := reflect.PointerTo(t)
-	return p.Implements(reflect.TypeFor[json.Unmarshaler]()) || p.Implements(reflect.TypeFor[jsonv2.UnmarshalerFrom]()) ||
-		p.Implements(reflect.TypeFor[encoding.TextUnmarshaler]())
 }

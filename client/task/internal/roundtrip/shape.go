@@ -41,7 +41,7 @@ func shapeOf(t reflect.Type) *shape {
 	isNumber := t == reflect.TypeFor[json.Number]() // it has such methods, but is compared as a number
 	s := &shape{
 		writesItself:   implements[json.Marshaler](t) || implements[jsonv2.MarshalerTo](t) && !isNumber || implements[encoding.TextMarshaler](t),
-		readsItself:    implements[json.Unmarshaler](t) || implements[jsonv2.UnmarshalerFrom](t) && !isNumber || implements[encoding.TextUnmarshaler](t),
+		readsItself:    DecodesItself(t) && !isNumber,
 		isTime:         t == reflect.TypeFor[time.Time](),
 		holdsInterface: holdsInterface(t, map[reflect.Type]bool{}),
 	}
@@ -60,6 +60,12 @@ func shapeOf(t reflect.Type) *shape {
 
 func lazyShape(t reflect.Type) func() *shape {
 	return sync.OnceValue(func() *shape { return shapeOf(t) })
+}
+
+// DecodesItself reports whether encoding/json leaves the decoding of t to one
+// of its methods.
+func DecodesItself(t reflect.Type) bool {
+	return implements[json.Unmarshaler](t) || implements[jsonv2.UnmarshalerFrom](t) || implements[encoding.TextUnmarshaler](t)
 }
 
 func implements[Interface any](t reflect.Type) bool {
