@@ -1,5 +1,6 @@
 """Times keep their zones, or else the sender is told."""
 
+import hashlib
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime, time, timedelta, timezone
@@ -13,6 +14,7 @@ from conftest import until
 import mortarmq
 from mortarmq._convert.digest import digest
 from mortarmq._workflows import children
+from mortarmq._workflows.children import _FormerHashes
 
 BERLIN = ZoneInfo("Europe/Berlin")
 
@@ -90,6 +92,18 @@ def test_a_replay_knows_what_was_sent_without_its_fixed_zone(mortarmq_broker, zo
         plan.publish().result()
         until(lambda: len(rung) >= 6)
     assert (len(rung), len(sent)) == (6, 1)
+
+
+def test_former_hashes_are_made_only_on_demand_or_for_many_items() -> None:
+    converted: list[bytes] = []
+    former = _FormerHashes(lambda value: converted.append(value) or value)
+    with patch.object(children, "_KEPT_BYTES_MAX", 2):
+        former.update(b"a", b"b")
+        assert not converted
+        former.update(b"c")
+        former.update(b"d")
+    assert len(converted) == 3
+    assert hashlib.sha256(b"abcd").hexdigest() in former
 
 
 def test_other_spellings_and_bad_ones() -> None:

@@ -28,6 +28,7 @@ from .costs import with_inherited_key
 from .run import Run
 
 _CURSOR_BYTES_MAX = 1024
+_KEPT_BYTES_MAX = 8 << 20
 _END = object()
 
 
@@ -42,21 +43,34 @@ class _Batch:
 
 
 class _FormerHashes:
-    """The hashes that releases up to 0.11.0 may have stored for the items of a map."""
+    """The hashes that releases up to 0.11.0 may have stored for the items of a map.
+
+    They are slow and seldom needed, so the items are only kept, as long as they are few enough.
+    """
 
     def __init__(self, with_all_fields: Callable[[bytes], bytes]) -> None:
         self._with_all_fields = with_all_fields
         self._hashes = [hashlib.sha256() for _ in range(3)]
+        self._kept: list[bytes] = []
+        self._kept_bytes = 0
 
     def update(self, *values: bytes) -> None:
-        for value in values:
+        self._kept += values
+        self._kept_bytes += sum(map(len, values))
+        if self._kept_bytes > _KEPT_BYTES_MAX:
+            self._hash_kept()
+
+    def _hash_kept(self) -> None:
+        kept, self._kept, self._kept_bytes = self._kept, [], 0
+        for value in kept:
             full = self._with_all_fields(value)
             forms = full, without_fixed_zones(full), without_fixed_zones(value)
             for each, form in zip(self._hashes, forms, strict=True):
                 each.update(form)
 
-    def digests(self) -> list[str]:
-        return [each.hexdigest() for each in self._hashes]
+    def __contains__(self, digest: object) -> bool:
+        self._hash_kept()
+        return any(each.hexdigest() == digest for each in self._hashes)
 
 
 class ChildSet:
@@ -129,7 +143,7 @@ class ChildSet:
                     value = f"{self._value(item)}\n".encode()
                     running.update(value)
                     former.update(value)
-            if mark.get("hash") not in (running.hexdigest(), *former.digests()):
+            if mark.get("hash") != running.hexdigest() and mark.get("hash") not in former:
                 raise self._changed(spawned)
         batch = _Batch()  # the first request has no children, only the hash of the next batch
         if spawned > first:
@@ -138,7 +152,7 @@ class ChildSet:
             batch = await self._next_batch(mark.get("ahead", 0), float("inf"))
             former = _FormerHashes(self._with_all_fields)
             former.update(*batch.values)
-            if mark.get("ahead_hash") not in (batch.hash(), *former.digests()):
+            if mark.get("ahead_hash") != batch.hash() and mark.get("ahead_hash") not in former:
                 raise self._changed(spawned)
 
         while (ahead := await self._next_batch(BATCH_ITEMS_MAX, BATCH_BYTES_MAX)).lines:
