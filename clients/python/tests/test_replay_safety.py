@@ -6,6 +6,7 @@ import dataclasses
 import shelve
 import time
 from collections import ChainMap, UserDict
+from concurrent.futures import InterpreterPoolExecutor, ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from types import MappingProxyType, SimpleNamespace
@@ -30,6 +31,62 @@ def run(app, task, *args):
         handle = task.publish(*args)
         recorder.drain()
         return handle.result()
+
+
+def test_a_replay_skips_the_sends_of_a_thread_pool(app):
+    """Goal: one pool serves two jobs, and has two equal sends and a nested submit in each."""
+    pool = ThreadPoolExecutor(2)
+
+    @app.task
+    def mail(n: int) -> None: ...
+
+    @app.task
+    def order() -> None:
+        list(pool.map(mail.publish, [1, 1]))
+        current_job().wait("a", "1h")
+        pool.submit(pool.submit, mail.publish, 1).result().result()
+        current_job().wait("b", "1h")
+
+    with pool, app.testing() as recorder:
+        order.publish(), order.publish()
+        recorder.drain()
+    assert len(recorder.jobs) == 2 + 6
+
+
+@pytest.mark.parametrize("is_step_in_pool", [False, True])
+def test_each_attempt_of_a_step_sends_from_a_thread_pool(app, is_step_in_pool):
+    sent = set()
+
+    @app.task
+    def mail() -> None: ...
+
+    def send(publish) -> None:
+        sent.add(publish().id)
+        if len(sent) == 1:
+            raise ConnectionError
+
+    @app.task(attempts=2, backoff=0)
+    def order() -> None:
+        job = current_job()
+        with ThreadPoolExecutor(1) as pool:
+            if is_step_in_pool:
+                pool.submit(job.step, "send", lambda: send(mail.publish)).result()
+            else:
+                job.step("send", lambda: send(lambda: pool.submit(mail.publish).result()))
+
+    with app.testing() as recorder:
+        handle = order.publish()
+        recorder.drain(raise_errors=False)
+        assert (handle.info().state, len(sent)) == ("done", 2)
+
+
+def test_a_handler_may_use_a_pool_of_interpreters(app):
+    @app.task
+    def compute() -> int:
+        with InterpreterPoolExecutor(1) as pool:
+            return pool.submit(abs, -1).result()
+
+    assert run(app, compute) == 1
 
 
 def test_every_way_to_send_is_skipped_by_a_replay(app):

@@ -43,6 +43,10 @@ type AfterSettle = Callable[..., Coroutine[Any, Any, None]]
 
 #: The job of the task whose function is running.
 running_task: ContextVar[HeldJob | None] = ContextVar("mortarmq_task", default=None)
+#: In a thread pool, returns the job that has submitted the running function, but None in a step.
+find_submitter: ContextVar[Callable[[], HeldJob | None]] = ContextVar(
+    "mortarmq_submitter", default=lambda: None
+)
 
 
 def begin_send(effect: str, *content: object, id: object = None, is_tracked: bool = True) -> Send:
@@ -52,15 +56,17 @@ def begin_send(effect: str, *content: object, id: object = None, is_tracked: boo
     receiver, and the others are its arguments and options. A replay skips it if `is_tracked`, and
     if an earlier run has sent it outside steps.
     """
-    job = running_task.get()
+    own = running_task.get()
+    job = own or find_submitter.get()()
     if not (job and job.is_in_handler):
         return UNTRACKED
-    if (job.admit_effect and not job.admit_effect()) or not is_tracked:
+    if (own and job.admit_effect and not job.admit_effect()) or not is_tracked:
         return UNTRACKED
     plan = vars(job).setdefault("send_plan", {})  # it outlasts a rerun of the handler
     sends = job.sends or vars(job).setdefault("sends", Sends(job.notes, plan))  # threads may race
-    moment = job.locate_send() if job.locate_send else Moment()
-    send = sends.begin((effect, *content[:2]), content[2:], moment, id)
+    moment = job.locate_send() if own and job.locate_send else Moment()
+    # A pool may send for other jobs too, so only an equal send is skipped there, as with an id.
+    send = sends.begin((effect, *content[:2]), content[2:], moment, id if own else id or content)
     if send.problem and job.hold_sends:
         raise job.hold_sends(send.problem)
     if job.is_trial and id and send.earlier is None:

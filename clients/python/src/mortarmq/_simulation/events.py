@@ -80,7 +80,7 @@ class Events:
         try:
             if self.may_start_loops and asyncio._get_running_loop():
                 with ThreadPoolExecutor(1) as thread:
-                    result = thread.submit(action).result()
+                    result = thread.submit(contextvars.Context().run, action).result()
             else:
                 result = action()
         except (NotFoundError, ConflictError) as refusal:

@@ -797,6 +797,7 @@ def begin_replay(job: Job) -> None:
     """Set up the replay before the handler runs, so that even one without calls is checked."""
     held = held_of(job)
     held.is_in_handler = True
+    strays.watch_pools()
     vars(held).pop("sends", None)  # those of an earlier run in this delivery
     if held.began_untimed:
         sends_changed_values.set(True)

@@ -2,19 +2,25 @@
 
 On that thread, `current_job` returns a stand-in whose steps are not saved. That is correct for a
 task that a web request calls as a plain function, but a mistake in the thread pool of a handler.
+A replay must also know of the publishes and signals that such a pool has sent.
 """
 
 from __future__ import annotations
 
+import functools
 import inspect
 import threading
 import traceback
 from collections.abc import Callable
+from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures.thread import BrokenThreadPool
 from types import CodeType
+from typing import Any
 from weakref import WeakSet
 
-from .._queues.held import HeldJob
+from .._queues.held import HeldJob, find_submitter, running_task
 from .._strict import Strictness
+from .run import running_step
 
 #: The jobs whose handlers run in this process.
 running: set[HeldJob] = set()
@@ -26,6 +32,31 @@ _of_unknown_task = Strictness()
 def note_task(function: Callable[..., object]) -> None:
     if code := getattr(inspect.unwrap(function), "__code__", None):
         _task_code.add(code)
+
+
+@functools.cache
+def watch_pools() -> None:
+    """Patch ThreadPoolExecutor, so that it sets `find_submitter` for the functions of a handler.
+
+    Python has no hook for that. Even with `thread_inherit_context`, a pool's thread keeps the
+    context of whoever has caused its start.
+    """
+    submit: Callable[..., Future[Any]] = ThreadPoolExecutor.submit
+
+    @functools.wraps(submit)
+    def submit_for_job(pool: Any, function: Any, /, *args: Any, **kwargs: Any) -> Future[Any]:
+        job = running_task.get() or find_submitter.get()()
+        has_interpreters = pool.BROKEN is not BrokenThreadPool  # that subclass pickles its calls
+        if not job or running_step.get() or has_interpreters:
+            return submit(pool, function, *args, **kwargs)
+
+        def call(*args: Any, **kwargs: Any) -> Any:
+            with find_submitter.set(lambda: None if running_step.get() else job):
+                return function(*args, **kwargs)
+
+        return submit(pool, call, *args, **kwargs)
+
+    ThreadPoolExecutor.submit = submit_for_job  # type: ignore[method-assign]
 
 
 def find_owner() -> Strictness | None:
