@@ -154,13 +154,22 @@ func TestCheckOfChangedArguments(t *testing.T) {
 }
 
 // Goal: the check skips a new publish with an id, and rejects one without.
+// The step that it then advises passes only behind its patch.
 func TestCheckOfPublishes(t *testing.T) {
 	deploying(t, func(d *deployment) {
 		d.run(func(ctx context.Context) (string, error) { return "", awaitDeploy(ctx) })
-		for id, want := range map[string]string{"mail": "<nil> task deployed: 1 would go on", "": "a publish is refused"} {
+		for id, want := range map[string]string{"mail": "<nil> task deployed: 1 would go on", "": "only if task.Patched is true"} {
 			wantText(t, d.check(func(ctx context.Context) (string, error) {
 				if _, err := add.Publish(ctx, d.app, sum{}, task.PublishOptions{ID: id}); err != nil {
 					return "", err
+				}
+				return "", awaitDeploy(ctx)
+			}, task.CheckOptions{}), want)
+		}
+		for isPatched, want := range map[bool]string{true: "<nil> task deployed: 1 would go on", false: "1 would be held"} {
+			wantText(t, d.check(func(ctx context.Context) (string, error) {
+				if !isPatched || task.Patched(ctx, "alert") {
+					_, _ = task.Step(ctx, "alert", d.alert) // a failure ends the run
 				}
 				return "", awaitDeploy(ctx)
 			}, task.CheckOptions{}), want)

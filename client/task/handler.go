@@ -108,6 +108,7 @@ func (r *run) invokeUntilEnd(ctx context.Context, f function) ([]byte, error) {
 	hasReturned, gone := false, make(chan struct{})
 	go func() {
 		defer close(gone)
+		replay.EnterFunction(ctx)
 		result, err = r.invoke(ctx, f)
 		hasReturned = true
 	}()

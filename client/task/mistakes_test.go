@@ -95,6 +95,71 @@ func TestPublishInLateStep(t *testing.T) {
 	})
 }
 
+// Goal: a publish is sent once although another goroutine's step is running,
+// whether in the first run, in a replay or in both.
+func TestPublishBesideStep(t *testing.T) {
+	for _, isStepInBranch := range []bool{false, true} {
+		deploying(t, func(d *deployment) {
+			ids, attempts := map[string]bool{}, 0
+			end := d.run(func(ctx context.Context) (string, error) {
+				own := func() error {
+					_, err := task.Step(ctx, "slow", func(context.Context) (task.None, error) {
+						time.Sleep(time.Second)
+						if attempts++; attempts == 1 {
+							return task.None{}, fs.ErrClosed
+						}
+						return task.None{}, nil
+					})
+					return err
+				}
+				other := func() error {
+					time.Sleep(time.Millisecond)
+					job, err := alert.Publish(ctx, d.app, task.None{}, task.PublishOptions{})
+					if err == nil {
+						ids[job.ID] = true
+					}
+					return err
+				}
+				if isStepInBranch {
+					own, other = other, own
+				}
+				var branch errgroup.Group
+				branch.Go(other)
+				if err := errors.Join(own(), branch.Wait()); err != nil {
+					return "", err
+				}
+				return "", task.Wait(ctx, "pause", time.Second)
+			})
+			wantText(t, fmt.Sprint(end, " with alerts: ", len(ids)), `done: "" with alerts: 1`)
+		})
+	}
+}
+
+// Goal: each attempt of a step publishes anew, even from a goroutine that uses
+// the context of the task's function.
+func TestPublishInGoroutineOfStep(t *testing.T) {
+	deploying(t, func(d *deployment) {
+		ids := map[string]bool{}
+		end := d.run(func(ctx context.Context) (string, error) {
+			return task.Step(ctx, "alert", func(context.Context) (string, error) {
+				var branch errgroup.Group
+				branch.Go(func() error {
+					job, err := alert.Publish(ctx, d.app, task.None{}, task.PublishOptions{})
+					if err != nil {
+						return err
+					}
+					if ids[job.ID] = true; len(ids) == 1 {
+						return fs.ErrClosed
+					}
+					return nil
+				})
+				return "sent", branch.Wait()
+			})
+		})
+		wantText(t, end, `done: "sent"`)
+	})
+}
+
 // Goal: looking for a step's own error in its StepFailed never succeeds. The
 // error of the dead job says so if that error would have matched.
 func TestSearchForStepError(t *testing.T) {

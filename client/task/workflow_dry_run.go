@@ -94,7 +94,7 @@ func (notRunError) Unwrap() error { return replay.ErrNotRun }
 // that code outside steps cannot change other jobs. what names the operation.
 func (a *App) refuseInDryRun(ctx context.Context, what string) error {
 	if r := runOf(ctx); r != nil && r.isDry || a.checks.Load() > 0 {
-		return fmt.Errorf("mortarmq: %s is refused in a run that only replays its workflow: put it into a step", what)
+		return fmt.Errorf("mortarmq: %s is refused in a run that only replays its workflow: move it %s", what, stepCure)
 	}
 	return nil
 }

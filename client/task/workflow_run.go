@@ -463,6 +463,10 @@ func (r *run) goOn(ctx context.Context, c *call, saved *api.Step, take func(*api
 	if saved == nil {
 		r.traceLastWait(ctx)
 	}
+	if ctx.Value(functionKey{}) != nil { // middleware has no mark
+		replay.LeaveFunction(ctx)
+		defer replay.EnterFunction(ctx)
+	}
 	step, err := take(saved)
 	if err != nil {
 		return nil, r.guard(ctx, err)

@@ -22,7 +22,10 @@ const (
 	parkedPrefix   = "mortarmq.sent."
 	notesPerStatus = 64
 
-	sendsCure = "Send them inside a step, and skip them for older jobs with task.Patched. Proceeding sends those that are in doubt, which can repeat them."
+	// A new step alone would hold the workflows that have passed it, and one
+	// patch for a whole loop would skip the rounds that they have yet to run.
+	stepCure  = "into a step that runs only if task.Patched is true for the step's name, so that workflows which have made a later call skip it"
+	sendsCure = "Move the send " + stepCure + ". Proceeding sends those that are in doubt, which can repeat them."
 )
 
 // sent is the outcome of a send, from which a replay makes the same result.
@@ -260,8 +263,11 @@ func (r *run) isOutsideSteps(ctx context.Context) bool {
 		return false
 	}
 	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.busy == 0 // a running step may be the caller, since its closure can use the function's context
+	isIdle := r.busy == 0
+	r.mu.Unlock()
+	// A running step may be the caller, since its closure can use the
+	// function's context.
+	return isIdle || replay.InFunction()
 }
 
 // isReplayedAfter reports whether a later run will continue the workflow after

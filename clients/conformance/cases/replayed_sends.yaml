@@ -87,6 +87,33 @@ a list that has grown and shrunk holds the job, until it proceeds:
     - reach_queue: {ready: 0, in_flight: 0}
     - effects: ["1", "2", "3"]
 
+publishes that move into steps as a hold advises are sent once:
+  needs: [deploys]
+  tasks:
+    mail: *numbered
+    order: {do: [{publish: mail, args: {n: 1}}, {publish: mail, args: {n: 2}}, wait_for_signal: go]}
+  events:
+    - publish: order
+    - {expect: suspended, waits_for: go}
+    - reach: "2"
+    - deploy:
+        mail: *numbered
+        order: {do: [{publish: mail, args: {n: 3}}, wait_for_signal: go]}
+    - signal: go
+    - {expect: held, error: "a step that runs only if .*atched.* is true for the step.s name"}
+    - deploy:
+        mail: *numbered
+        order:
+          do:
+            - {patched: mail-1, do: [{step: mail-1, do: [{publish: mail, args: {n: 3}}]}]}
+            - wait_for_signal: go
+            - {patched: mail-2, do: [{step: mail-2, do: [{publish: mail, args: {n: 4}}]}]}
+            - {wait: pause, duration: 10ms}
+      version: v3
+    - expect: done
+    - reach_queue: {ready: 0, in_flight: 0}
+    - effects: ["1", "2", "4"]
+
 a list that has shrunk to another item holds the job, until it proceeds:
   needs: [deploys]
   tasks:

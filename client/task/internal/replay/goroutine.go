@@ -1,8 +1,10 @@
 package replay
 
 import (
+	"context"
 	"fmt"
 	"runtime"
+	"runtime/pprof"
 	"slices"
 	"strings"
 )
@@ -36,6 +38,28 @@ func InBranch() bool {
 			return true
 		}
 	}
+}
+
+// The profiler label of the goroutines that work for a task's function, and not
+// for one of its calls. Labels are the only state that a goroutine inherits.
+const labelKey, labelValue = "mortarmq", "function"
+
+// EnterFunction marks the caller's goroutine, and those that it then starts, as
+// running outside workflow calls. It keeps the profiler labels of ctx.
+func EnterFunction(ctx context.Context) {
+	pprof.SetGoroutineLabels(pprof.WithLabels(ctx, pprof.Labels(labelKey, labelValue)))
+}
+
+// LeaveFunction removes the mark of EnterFunction from the caller's goroutine.
+func LeaveFunction(ctx context.Context) { pprof.SetGoroutineLabels(ctx) }
+
+// InFunction reports whether the caller has the mark of EnterFunction. Only the
+// first line of a stack trace shows it, so the result is false if the program
+// has replaced its labels, or has set GODEBUG=tracebacklabels=0.
+func InFunction() bool {
+	var trace [1024]byte
+	header, _, _ := strings.Cut(string(trace[:runtime.Stack(trace[:], false)]), "\n")
+	return strings.Contains(header, labelKey+": "+labelValue)
 }
 
 // goroutineID returns the number of the caller's goroutine. It is too slow for

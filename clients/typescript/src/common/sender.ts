@@ -6,6 +6,14 @@ import { shared } from "./shared.js";
 export type Sending =
   "publishes a job" | "publishes an event" | "sends a signal" | "sets a schedule";
 
+/**
+ * Says where to move a send. A new step alone would hold the workflows that have passed it, and one
+ * patch for a whole loop would skip the rounds that they have yet to run.
+ */
+export const stepCure =
+  "into a step that runs only if job.patched() is true for the step's name, so that workflows " +
+  "which have made a later call skip it";
+
 /** Identifies a send: first its receiver, and then its arguments and options. */
 export type Content = unknown[];
 

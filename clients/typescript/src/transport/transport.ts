@@ -16,6 +16,7 @@ import {
 import { printable } from "../common/log.js";
 import { warnOnce } from "../common/options.js";
 import { parseJSON } from "../common/payload.js";
+import { stepCure } from "../common/sender.js";
 import { command, redirects } from "../common/shared.js";
 import { Strictness } from "../common/strictness.js";
 import { Lineages } from "./lineages.js";
@@ -66,8 +67,7 @@ const answerMillis = 20_000;
 export function refuseUnderCheck(): void {
   if (!command.isChecking) return;
   throw invalid(
-    "check changes nothing, so it refuses a publish or another change: " +
-      "put that into a step, because each replay would repeat it",
+    `check changes nothing, so it refuses a publish or another change: move it ${stepCure}`,
   );
 }
 

@@ -4,7 +4,14 @@
 // end. See docs/design/deploys.md.
 import { createHash } from "node:crypto";
 import { toJSON } from "../common/payload.js";
-import { hasId, type Content, type Send, type Sending, type Sent } from "../common/sender.js";
+import {
+  hasId,
+  stepCure,
+  type Content,
+  type Send,
+  type Sending,
+  type Sent,
+} from "../common/sender.js";
 import type { Note, Notebook } from "./notebook.js";
 import type { Status } from "./store.js";
 
@@ -33,8 +40,8 @@ const tooMany =
   `the run may be repeating a send, because a workflow remembers only ${sendsMax} publishes and ` +
   "signals outside steps";
 export const sendsCure =
-  'Send them inside a step, and skip them for older jobs with job.patched(). "mortarmq jobs ' +
-  'proceed" sends those that are in doubt, which can repeat them.';
+  `Move the send ${stepCure}. "mortarmq jobs proceed" sends those that are in doubt, which can ` +
+  "repeat them.";
 
 /** The verdict of `settle` for the next run: the note of each slot, or "" for a new send. */
 export type SendPlan = Map<string, string>;

@@ -10,11 +10,12 @@ from .._loop import Reply
 from .._transport.events import EventSource
 from .._values import JSON
 from .backend import Backend
+from .sends import STEP_CURE
 from .series import Series
 
 
 def _refuse(what: str) -> NoReturn:
-    raise RuntimeError(f"check refuses {what}, which each replay would repeat: put it into a step")
+    raise RuntimeError(f"check refuses {what} outside steps: move it {STEP_CURE}")
 
 
 class ReadOnly(Backend):

@@ -39,6 +39,12 @@ _TOO_MANY = (
     f"may be repeating a send, because a workflow remembers only {SENDS_MAX} publishes and signals "
     "outside steps"
 )
+#: Says where to move a send. A new step alone would hold the workflows that have passed it, and one
+#: patch for a whole loop would skip the rounds that they have yet to run.
+STEP_CURE = (
+    "into a step that runs only if job.patched(...) is true for the step's name, so that workflows "
+    "which have made a later call skip it"
+)
 
 
 class Send(NamedTuple):

@@ -30,6 +30,7 @@ from .._clock import monotonic
 from .._job import Diverged, JobCancelled, Renamed, RetryLater, RunAgain, Suspended
 from .._queues.facts import is_untimed
 from .._queues.saved import Saved
+from .._queues.sends import STEP_CURE
 from .._values import JSON
 from .failures import Failures
 from .patches import Patches
@@ -86,7 +87,7 @@ _MISSING_CURE = (
     "items of a loop, or choose them in a step behind job.patched(...)."
 )
 _SENDS_CURE = (
-    "Send them inside a step, and skip them for older jobs with job.patched(...). "
+    f"Move the send {STEP_CURE}. "
     "`mortarmq jobs proceed` sends those that are in doubt, which can repeat them."
 )
 _NO_PLACE = Place(Saved())
