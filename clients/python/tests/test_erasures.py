@@ -1,6 +1,7 @@
 """A task cannot erase its own job."""
 
 import queue
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -43,7 +44,8 @@ def test_a_job_cannot_erase_itself(mortarmq_broker, mortarmq_client, form):
         assert job.result(timeout=10) == "cleaned"
 
 
-def test_a_published_job_cannot_erase_itself(mortarmq_broker, mortarmq_client):
+@pytest.mark.parametrize("has_pool", [False, True])
+def test_a_published_job_cannot_erase_itself(mortarmq_broker, mortarmq_client, has_pool):
     app = mortarmq.App(mortarmq_broker.url)
 
     @app.task("clean", attempts=1)
@@ -54,7 +56,8 @@ def test_a_published_job_cannot_erase_itself(mortarmq_broker, mortarmq_client):
 
     @app.task("close")
     def close():
-        published.put(clean.publish())
+        with ThreadPoolExecutor() as pool:
+            published.put(pool.submit(clean.publish).result() if has_pool else clean.publish())
 
     published = queue.SimpleQueue()
     with app.worker():

@@ -18,6 +18,7 @@ from types import CodeType
 from typing import Any
 from weakref import WeakSet
 
+from .._handler_key import current_handler_key
 from .._queues.held import HeldJob, find_submitter, running_task
 from .._strict import Strictness
 from .run import running_step
@@ -36,7 +37,7 @@ def note_task(function: Callable[..., object]) -> None:
 
 @functools.cache
 def watch_pools() -> None:
-    """Patch ThreadPoolExecutor, so that it sets `find_submitter` for the functions of a handler.
+    """Patch ThreadPoolExecutor, so that the functions of a handler know for which job they send.
 
     Python has no hook for that. Even with `thread_inherit_context`, a pool's thread keeps the
     context of whoever has caused its start.
@@ -47,11 +48,15 @@ def watch_pools() -> None:
     def submit_for_job(pool: Any, function: Any, /, *args: Any, **kwargs: Any) -> Future[Any]:
         job = running_task.get() or find_submitter.get()()
         has_interpreters = pool.BROKEN is not BrokenThreadPool  # that subclass pickles its calls
-        if not job or running_step.get() or has_interpreters:
+        if not job or has_interpreters:
             return submit(pool, function, *args, **kwargs)
+        step = running_step.get()
 
         def call(*args: Any, **kwargs: Any) -> Any:
-            with find_submitter.set(lambda: None if running_step.get() else job):
+            with (
+                find_submitter.set(lambda: None if step or running_step.get() else job),
+                current_handler_key.set(job.handler_key),
+            ):
                 return function(*args, **kwargs)
 
         return submit(pool, call, *args, **kwargs)
