@@ -21,7 +21,7 @@ const (
 // is in its version, which is in Versions.
 type Workers struct {
 	Versions []*Version
-	began    clock.Instant
+	began    clock.Instant  // since then the leader has been able to hear them
 	silence  clock.Duration // how long a worker counts after its last sign of life
 
 	byID     map[WorkerID]*worker
@@ -137,10 +137,14 @@ func (ws *Workers) Leave(id WorkerID) {
 	delete(ws.bySerial, w.heard.Value)
 }
 
+// NoteOutage records that the leader cannot take heartbeats now. Their absence
+// then says nothing, so all silences begin anew, as under a new leader.
+func (ws *Workers) NoteOutage(now clock.Instant) { ws.began = now }
+
 // Expire forgets one worker that has been silent for too long, and reports
 // whether there was any.
 func (ws *Workers) Expire(now clock.Instant) bool {
-	if ws.byTime.Len() == 0 || now.Sub(clock.Instant(ws.byTime.First().Key)) < ws.silence {
+	if ws.byTime.Len() == 0 || now.Sub(max(ws.began, clock.Instant(ws.byTime.First().Key))) < ws.silence {
 		return false
 	}
 	ws.Leave(ws.bySerial[ws.byTime.First().Value].id)

@@ -215,6 +215,9 @@ func (qs *Queue) Deadline() clock.Instant {
 // this turn has had any input events.
 func (qs *Queue) Tick(now clock.Instant, inputs bool) {
 	qs.backups.pins.Tick(now, qs.node.Store())
+	if qs.workers != nil && qs.cluster.Refusing() != wire.CodeOK {
+		qs.workers.NoteOutage(now)
+	}
 	if qs.waits.deadline() != clock.Never {
 		defer qs.waits.tick(now) // runs last, with the budget that the other queries leave
 	}
