@@ -54,11 +54,8 @@ func (t *definition) publishVia(ctx context.Context, app *App, args pointer, opt
 	if opt.Outbox != nil {
 		publish = opt.Outbox.publisher(t.strictness(app), queue, app.spec(destination{name: queue}))
 	}
-	var content []any
-	if opt.Outbox == nil { // the caller's transaction may still take a row of the outbox back
-		content = []any{[]string{queue, t.name}, m.Value, opt.Key, opt.Unique, m.Signal, []byte(m.SignalValue)}
-	}
-	stored, err := app.sendOnce(ctx, "a publish", content, opt.ID, func() (sent, error) {
+	content, id := identifyPublish(&m, opt.Outbox, opt.ID, []string{queue, t.name}, m.Value, opt.Key, opt.Unique, m.Signal, []byte(m.SignalValue))
+	stored, err := app.sendOnce(ctx, "a publish", content, id, func() (sent, error) {
 		stored, err := app.wrapPublish(queue, publish)(ctx, m)
 		if err != nil {
 			return sent{}, err

@@ -135,6 +135,27 @@ func TestPublishBesideStep(t *testing.T) {
 	}
 }
 
+// Goal: a replay neither repeats nor skips a row of the outbox, unless an id
+// makes that fit to repeat.
+func TestOutboxOutsideSteps(t *testing.T) {
+	for id, want := range map[string]string{"": "repeat a publish into the outbox", "mail-17": "done"} {
+		deploying(t, func(d *deployment) {
+			rows := 0
+			outbox := func(context.Context, string, ...any) error { rows++; return nil }
+			end := d.run(func(ctx context.Context) (string, error) {
+				if _, err := alert.Publish(ctx, d.app, task.None{}, task.PublishOptions{Outbox: outbox, ID: id}); err != nil {
+					return "", err
+				}
+				return "", task.Wait(ctx, "pause", time.Second)
+			})
+			wantText(t, fmt.Sprint(end), want)
+			if id == "" && rows != 1 {
+				t.Errorf("%d rows", rows)
+			}
+		})
+	}
+}
+
 // Goal: each attempt of a step publishes anew, even from a goroutine that uses
 // the context of the task's function.
 func TestPublishInGoroutineOfStep(t *testing.T) {

@@ -204,11 +204,8 @@ func (t *topicDefinition) publishVia(ctx context.Context, app *App, event pointe
 		}
 		return via(t.destination)(ctx, m)
 	}
-	var content []any
-	if opt.Outbox == nil {
-		content = []any{t.name, m.Value, opt.Key}
-	}
-	stored, err := app.sendOnce(ctx, "a publish", content, opt.ID, func() (sent, error) {
+	content, sendID := identifyPublish(&m, opt.Outbox, opt.ID, t.name, m.Value, opt.Key)
+	stored, err := app.sendOnce(ctx, "a publish", content, sendID, func() (sent, error) {
 		if _, err := app.wrapPublish(t.name, send)(ctx, m); err != nil {
 			return sent{}, err
 		}

@@ -29,7 +29,8 @@ const (
 		"order, and do not retire them, which can overpay. If a deploy has changed its calls, roll it back, or list a call that " +
 		"was really removed in Options.RetiredCalls. Or cancel the job. " +
 		"`mortarmq jobs proceed` ignores the missing calls, so it can repeat an effect or overpay. " +
-		"To prevent this in other jobs: sort the items of a loop, such as the keys of a map, or choose them in a step behind task.Patched."
+		"To prevent this in other jobs: sort the items of a loop, such as the keys of a map, or choose them in a step behind task.Patched. " +
+		"Put a query that decides a branch into such a step too."
 	catchCure = " This workflow began without an edition, and did not save the failures that it caught. " +
 		"If it has caught one of that step, do not proceed, because the step would run again. " +
 		"Deploy code that takes the error path without calling the step, for this WorkflowID and this step only: " +

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/task/internal/replay"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -26,6 +27,12 @@ const (
 	// patch for a whole loop would skip the rounds that they have yet to run.
 	stepCure  = "into a step that runs only if task.Patched is true for the step's name, so that workflows which have made a later call skip it"
 	sendsCure = "Move the send " + stepCure + ". Proceeding sends those that are in doubt, which can repeat them."
+
+	// inOutbox stands for the id of a publish into the outbox. The caller's
+	// transaction may have taken its row back, so a replay can neither skip nor
+	// repeat it.
+	inOutbox   = "\x00outbox"
+	repeatsRow = "it would repeat a publish into the outbox, whose transaction it cannot see"
 )
 
 // sent is the outcome of a send, from which a replay makes the same result.
@@ -52,7 +59,11 @@ func (a *App) sendOnce(ctx context.Context, what string, content []any, id strin
 	}
 	target, rest := fmt.Sprintf("%s %q", what, content[0]), fmt.Sprintf("%q", content[1:])
 	earlier, key := r.sends.begin(r.facts.stored, target, rest, id, r.replay.IsReplaying(), r.replay.HasBranches())
-	if earlier != nil {
+	if earlier != nil && id == inOutbox {
+		if r.replay.IsReplaying() && !r.page.Proceed {
+			return sent{}, r.diverge(&replay.Divergence{Mismatch: repeatsRow, Cure: sendsCure})
+		}
+	} else if earlier != nil {
 		var outcome sent
 		_ = json.Unmarshal(earlier, &outcome) // an unreadable note is treated as empty
 		return outcome, nil
@@ -66,7 +77,7 @@ func (a *App) sendOnce(ctx context.Context, what string, content []any, id strin
 		}
 		r.facts.note(droppedNote+sentMoreNote, trueNote)
 	}
-	if r.isDry && id != "" {
+	if r.isDry && id != "" && id != inOutbox {
 		return sent{ID: "pending"}, nil // an id makes it fit to repeat, so Check does not object
 	}
 	if r.isDry && r.delivery == nil && a.checks.Load() == 0 {
@@ -83,6 +94,18 @@ func (a *App) sendOnce(ctx context.Context, what string, content []any, id strin
 		r.facts.note(key, note)
 	}
 	return outcome, err
+}
+
+// identifyPublish returns the content and the id that sendOnce gets for a
+// publish. An id or a name makes a row of the outbox fit to repeat.
+func identifyPublish(m *client.Message, outbox Outbox, id string, content ...any) ([]any, string) {
+	switch {
+	case outbox == nil:
+		return content, id
+	case id != "" || m.Name != "":
+		return nil, id
+	}
+	return content, inOutbox
 }
 
 // settleSends is called when the replay lets a call continue. If the replay is

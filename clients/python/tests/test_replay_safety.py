@@ -33,6 +33,22 @@ def run(app, task, *args):
         return handle.result()
 
 
+@pytest.mark.parametrize("form", ["plain", "with id", "in a step"])
+def test_a_replay_holds_a_publish_into_the_outbox(app, form):
+    @app.task
+    def mail() -> None: ...
+
+    @app.task
+    def order() -> None:
+        outbox = SimpleNamespace(execute=None)
+        publish = mail.options(outbox=outbox, id="mail-17" if form == "with id" else None).publish
+        current_job().step("mail", lambda: publish() and None) if form == "in a step" else publish()
+        current_job().wait("pause", "1h")
+
+    with pytest.raises(Diverged, match="outbox") if form == "plain" else contextlib.nullcontext():
+        run(app, order)
+
+
 def test_a_replay_skips_the_sends_of_a_thread_pool(app):
     """Goal: one pool serves two jobs, and has two equal sends and a nested submit in each."""
     pool = ThreadPoolExecutor(2)

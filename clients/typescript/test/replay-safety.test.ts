@@ -40,6 +40,22 @@ test("every way to send is skipped by a replay", async () => {
   assert.equal(seen.size, 1);
 });
 
+test("a replay holds a publish into the outbox, unless an id or a step makes it safe", async () => {
+  const outbox = { query: async () => ({ rows: [] }) };
+  const order = (id: string | undefined, isInStep: boolean) => {
+    const app = new App({ logger: quiet });
+    const mail = app.task("mail", {}, (_: object) => {});
+    const publish = async () => void (await mail.publish({}, { outbox, id }));
+    return run(async (_, job) => {
+      await (isInStep ? job.step("mail", publish) : publish());
+      await job.wait("pause", "1h");
+    }, app);
+  };
+  await assert.rejects(order(undefined, false), /repeat a publish into the outbox/);
+  await order("mail-17", false);
+  await order(undefined, true);
+});
+
 test("a replay beyond the limit of sends is held", async () => {
   const app = new App();
   const mail = app.task("mail", {}, (_: { n: number }) => {});

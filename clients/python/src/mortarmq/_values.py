@@ -12,7 +12,7 @@ from types import UnionType
 from typing import Any, Literal, SupportsInt, TypedDict
 
 from ._durations import Duration, duration
-from ._handler_key import HANDLER_KEY_HEADER, current_handler_key, digest_key
+from ._handler_key import HANDLER_KEY_HEADER, current_handler_key
 from ._hooks import HOOKS, Hook, hook_text
 from ._job import mistake
 
@@ -182,13 +182,6 @@ def read_text(item: JSON, field: str) -> str:
 
 def read_headers(item: JSON) -> dict[str, str]:
     return {header["name"]: read_text(header, "value") for header in item.get("headers", ())}
-
-
-def read_handler_key(item: JSON) -> str:
-    """Return the digest of a job's key, or else its own handler key."""
-    if key := read_bytes(item, "key"):
-        return digest_key(key)
-    return read_headers(item).get(HANDLER_KEY_HEADER, "")
 
 
 def read_time(text: str) -> datetime:

@@ -14,6 +14,12 @@ export const stepCure =
   "into a step that runs only if job.patched() is true for the step's name, so that workflows " +
   "which have made a later call skip it";
 
+/**
+ * Stands for the id of a publish into the outbox. The caller's transaction may have taken its row
+ * back, so a replay can neither skip nor repeat it.
+ */
+export const inOutbox = "\0outbox";
+
 /** Identifies a send: first its receiver, and then its arguments and options. */
 export type Content = unknown[];
 
@@ -59,6 +65,17 @@ export const senders = shared("senders", new AsyncLocalStorage<Sender>());
  */
 export function beginSend(what: Sending, content?: Content, id?: unknown): Send | undefined {
   return senders.getStore()?.beginSend?.(what, content, id);
+}
+
+/** Calls `beginSend` for the publish of a task or an event. */
+export function beginPublish(
+  what: Sending,
+  content: Content,
+  { id, unique, outbox }: { id?: unknown; unique?: unknown; outbox?: unknown },
+): Send | undefined {
+  if (outbox === undefined) return beginSend(what, content, id);
+  // An id or a name makes the row fit to repeat.
+  return hasId(id) || unique !== undefined ? beginSend(what) : beginSend(what, content, inOutbox);
 }
 
 /**

@@ -14,7 +14,7 @@ import {
 } from "../common/options.js";
 import { encodeRetries, eventIdHeader } from "../common/payload.js";
 import { checkSchema, isPromise, type Schema } from "../common/schema.js";
-import { beginSend } from "../common/sender.js";
+import { beginPublish } from "../common/sender.js";
 import { snapshot } from "../common/snapshot.js";
 import type { Strictness } from "../common/strictness.js";
 import { jobWithoutId } from "../queues/handle.js";
@@ -115,12 +115,7 @@ export class AppTopic implements TopicBackend {
     onQueued?: OnQueued,
   ): Promise<string> {
     const { queue } = this.#declared;
-    const isTracked = options.outbox === undefined;
-    const send = beginSend(
-      "publishes an event",
-      isTracked ? [queue, event, options.key] : undefined,
-      options.id,
-    );
+    const send = beginPublish("publishes an event", [queue, event, options.key], options);
     if (send?.earlier) return send.earlier.id!;
     // Copy the event, because the caller could change it while middleware awaits something.
     const args = this.#registry.middleware.length > 0 ? snapshot(event) : event;

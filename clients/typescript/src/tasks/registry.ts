@@ -17,7 +17,7 @@ import {
   toJSON,
 } from "../common/payload.js";
 import { checkSchema, isPromise, type Schema } from "../common/schema.js";
-import { beginSend, sentOf, trackSend } from "../common/sender.js";
+import { beginPublish, beginSend, sentOf, trackSend } from "../common/sender.js";
 import { snapshot } from "../common/snapshot.js";
 import { Strictness, type Finding } from "../common/strictness.js";
 import { Client, transports } from "../queues/client.js";
@@ -624,14 +624,9 @@ export class Registry {
   }
 
   publish(definition: Definition, call: TaskCall, onQueued?: OnQueued): Promise<TaskHandle> {
-    const { queue, id, outbox, key, unique, signal } = call.options;
-    // The caller's transaction may still take a row of the outbox back.
-    const isTracked = outbox === undefined;
-    const send = beginSend(
-      "publishes a job",
-      isTracked ? [[queue, definition.name], call.args, key, unique, signal] : undefined,
-      id,
-    );
+    const { queue, key, unique, signal } = call.options;
+    const content = [[queue, definition.name], call.args, key, unique, signal];
+    const send = beginPublish("publishes a job", content, call.options);
     if (send?.earlier) {
       const { id: job, queue: its = queue, repeat: deduplicated = false } = send.earlier;
       const handle = new TaskHandle(this.job(definition, its, job!));

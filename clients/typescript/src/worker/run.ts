@@ -7,7 +7,7 @@ import type { Log, LogLevel } from "../common/log.js";
 import { isMistake } from "../common/mistakes.js";
 import { encode, type Encoded } from "../common/payload.js";
 import type { Schema } from "../common/schema.js";
-import { hasId, type Content, type Send, type Sending } from "../common/sender.js";
+import { hasId, inOutbox, type Content, type Send, type Sending } from "../common/sender.js";
 import type { Strictness } from "../common/strictness.js";
 import type { ReplayCache } from "../workflows/cache.js";
 import { Notebook } from "../workflows/notebook.js";
@@ -241,7 +241,7 @@ export class Run implements JobLink, Host, LogContext {
     this.sends ??= new Sends(this.notebook);
     const send = this.sends.begin(what, content, this.workflow?.moment, id);
     // An id makes a send fit to repeat, so `check` does not object to it.
-    const isSkipped = this.isDry && hasId(id) && !send?.earlier;
+    const isSkipped = this.isDry && hasId(id) && id !== inOutbox && !send?.earlier;
     return isSkipped ? { earlier: { id: "pending" }, record() {} } : send;
   }
 

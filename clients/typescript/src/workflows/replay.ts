@@ -54,7 +54,8 @@ export const missingCallsCure =
   "cancel the job. " +
   '"mortarmq jobs proceed" ignores the missing calls, so it can repeat an effect or overpay.\n' +
   "  To prevent this in other jobs: sort the items of a loop, or choose them in a step behind " +
-  "job.patched(). Branches that share a lock must take it in a fixed order too.";
+  "job.patched(). Put a query that decides a branch into such a step too. Branches that share a " +
+  "lock must take it in a fixed order.";
 export const unsavedFailureCure =
   "This job began under an earlier release, which may not have saved the failure of a step. If its " +
   "handler has caught that step's error, do not just proceed, because the step would run again. " +

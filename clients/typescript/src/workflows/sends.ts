@@ -6,6 +6,7 @@ import { createHash } from "node:crypto";
 import { toJSON } from "../common/payload.js";
 import {
   hasId,
+  inOutbox,
   stepCure,
   type Content,
   type Send,
@@ -39,6 +40,8 @@ const varying = /[\da-f.:-]+/g;
 const tooMany =
   `the run may be repeating a send, because a workflow remembers only ${sendsMax} publishes and ` +
   "signals outside steps";
+const repeatsRow =
+  "the run would repeat a publish into the outbox, whose transaction it cannot see";
 export const sendsCure =
   `Move the send ${stepCure}. "mortarmq jobs proceed" sends those that are in doubt, which can ` +
   "repeat them.";
@@ -172,6 +175,10 @@ export class Sends {
     const mark = this.#mark(what, identity, moment?.lastCall ?? "", hasId(id));
     if (!mark) return undefined;
     const earlier = moment && this.#match(mark, moment);
+    if (earlier && id === inOutbox) {
+      if (moment.isReplaying && !moment.hasProceeded) throw moment.hold(repeatsRow);
+      return undefined;
+    }
     if (earlier) return { earlier, record() {} };
     if (this.#counts[kind] >= sendsMax) return hasId(id) ? undefined : void this.#overflow(moment);
     const key = `${sentPrefix}${mark.content}:${mark.shape}:${slotOf(mark)}:${this.#counts[kind]++}`;

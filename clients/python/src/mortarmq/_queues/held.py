@@ -11,6 +11,7 @@ from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Literal
 
 from .._clock import virtual_time
+from .._handler_key import HANDLER_KEY_HEADER, digest_key
 from .._host import lazy
 from .._job import (
     JobCancelled,
@@ -22,13 +23,13 @@ from .._job import (
     stems_from,
 )
 from .._strict import Strictness
-from .._values import JSON, read_handler_key
+from .._values import JSON, read_bytes, read_headers
 from .backend import Backend
 from .clock import RunClock
 from .facts import Notes
 from .log import RunLog
 from .saved import Saved
-from .sends import UNTRACKED, Moment, Send, Sends
+from .sends import IN_OUTBOX, UNTRACKED, Moment, Send, Sends
 from .timeout import Timeout
 from .writer import StreamWriter
 
@@ -69,7 +70,7 @@ def begin_send(effect: str, *content: object, id: object = None, is_tracked: boo
     send = sends.begin((effect, *content[:2]), content[2:], moment, id if own else id or content)
     if send.problem and job.hold_sends:
         raise job.hold_sends(send.problem)
-    if job.is_trial and id and send.earlier is None:
+    if job.is_trial and id and id != IN_OUTBOX and send.earlier is None:
         return Send({"job": "pending"})  # an id makes it fit to repeat, so `check` does not object
     if job.is_trial and job.is_tested and send.earlier is None:
         return Send({})  # the test's last replay also passes the code after the last saved call
@@ -247,12 +248,16 @@ class HeldJob:
         return str(self.item.get("subscriber", self.queue))
 
     def handler_key(self) -> str:
-        """Return the handler key of what the job publishes now, or "".
+        """Return the digest of the job's key, or else its own handler key, or else "".
 
         A batch has none. Neither has a job that has ended, because a task that its handler has left
         behind may work for other jobs.
         """
-        return "" if self.has_run or self.events else read_handler_key(self.item)
+        if self.has_run or self.events:
+            return ""
+        if key := read_bytes(self.item, "key"):
+            return digest_key(key)
+        return read_headers(self.item).get(HANDLER_KEY_HEADER, "")
 
     def need_default_group(self, call: str) -> None:
         """Raise Reject unless the job comes from its queue's default group.

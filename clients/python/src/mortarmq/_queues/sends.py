@@ -39,6 +39,10 @@ _TOO_MANY = (
     f"may be repeating a send, because a workflow remembers only {SENDS_MAX} publishes and signals "
     "outside steps"
 )
+_REPEATS_ROW = "would repeat a publish into the outbox, whose transaction it cannot see"
+#: Stands for the id of a publish into the outbox. The caller's transaction may have taken its row
+#: back, so a replay can neither skip nor repeat it.
+IN_OUTBOX = "\0outbox"
 #: Says where to move a send. A new step alone would hold the workflows that have passed it, and one
 #: patch for a whole loop would skip the rounds that they have yet to run.
 STEP_CURE = (
@@ -181,7 +185,11 @@ class Sends:
                 mark = _Mark(digest, shape, *group, self._positions[group])
                 self._positions[group] += 1
             if keys := self._exact.get((digest, group)):
-                return Send(self._notes.get(keys.pop(0)))
+                earlier = self._notes.get(keys.pop(0))
+                if id != IN_OUTBOX:
+                    return Send(earlier)
+                is_in_doubt = moment.is_replaying and not moment.has_proceeded
+                return Send(problem=_REPEATS_ROW) if is_in_doubt else UNTRACKED
             if not has_id and (earlier := self._match(mark, moment)) is not None:
                 return Send(earlier)
             number = self._counts[has_id]

@@ -21,7 +21,7 @@ from .._queues.connection import Connection
 from .._queues.handles import JobRef, done_future
 from .._queues.held import begin_send
 from .._queues.schedules import ScheduleTimes, set_schedule, split_zone
-from .._queues.sends import Send
+from .._queues.sends import IN_OUTBOX, Send
 from .._transport.http import segment
 from .._values import (
     EVENT_ID_HEADER,
@@ -108,8 +108,9 @@ class Sender:
     def begin(self, value: str) -> Send:
         """Call `begin_send` for a publish."""
         options = self.options
-        # The caller's transaction may still take a row of the outbox back.
-        id, is_tracked = identity(options.get("id")), options.get("outbox") is None
+        id, is_tracked = identity(options.get("id")), True
+        if options.get("outbox") is not None:  # an id or a name makes the row fit to repeat
+            id, is_tracked = IN_OUTBOX, not id and options.get("unique") is None
         content = self.queue, self.task.name, value, options.get("key"), options.get("unique")
         return begin_send(
             "publishes a job", *content, options.get("signal"), id=id, is_tracked=is_tracked

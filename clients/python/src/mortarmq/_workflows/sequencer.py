@@ -84,7 +84,8 @@ _MISSING_CURE = (
     "changed its calls, roll it back, or list a call that was really removed in retired_calls. Or "
     "cancel the job. `mortarmq jobs proceed` ignores the "
     "missing calls, so it can repeat an effect or overpay. To prevent this in other jobs: sort the "
-    "items of a loop, or choose them in a step behind job.patched(...)."
+    "items of a loop, or choose them in a step behind job.patched(...). Put a query that decides a "
+    "branch into such a step too."
 )
 _SENDS_CURE = (
     f"Move the send {STEP_CURE}. "
