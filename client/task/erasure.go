@@ -1,13 +1,10 @@
 package task
 
 import (
-	"bytes"
 	"context"
-	"slices"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/wire"
-	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // handlerKey returns the digest of the job's key, or else its own handler key.
@@ -37,17 +34,10 @@ func withHandlerKey(next Publisher) Publisher {
 	}
 }
 
-// AdmitErasure refuses an erasure of the run's own job, because that would
-// cancel the job without a retry or a dead letter.
-func (r *run) AdmitErasure(spec api.ErasureSpec) error {
-	if r == nil || r.delivery == nil || !spec.All && !slices.Contains(spec.Topics, r.queue) {
-		return nil
+// Caller returns the run's job, which an erasure that it begins must spare.
+func (r *run) Caller() (queue, job string) {
+	if r == nil {
+		return "", ""
 	}
-	key, _, _ := (&api.Content{Key: spec.Key, KeyEncoding: spec.KeyEncoding}).Bytes() // the broker rejects an invalid key
-	hasKey := len(key) > 0 && bytes.Equal(key, r.delivery.Key)
-	hasHandlerKey := spec.Published == api.PublishedErase && wire.KeyDigest(key) == r.handlerKey()
-	if hasKey || hasHandlerKey || spec.Job != "" && spec.Job == r.delivery.JobID() {
-		return mistakef("mortarmq: this job would erase itself, and never finish: give the job or the event that starts the erasure another key")
-	}
-	return nil
+	return r.queue, r.delivery.JobID()
 }

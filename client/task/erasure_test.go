@@ -20,7 +20,6 @@ func TestJobCannotEraseItself(t *testing.T) {
 	closing.Handle(app, func(ctx context.Context, _ task.None) (string, error) {
 		own := []string{"default"}
 		for _, spec := range []api.ErasureSpec{{Key: "anna", All: true}, {Key: "anna", Topics: own}, {Job: task.Current(ctx).JobID(), Topics: own}} {
-			must(conn.PlanErasure(ctx, spec))
 			_, err := conn.Erase(ctx, spec)
 			wantText(t, err, "would erase itself")
 		}

@@ -10,10 +10,10 @@ import (
 // Key is the context key for the run of a task.
 type Key struct{}
 
-// AdmitErasure returns an error if the erasure would cancel the job of ctx.
-func AdmitErasure(ctx context.Context, spec api.ErasureSpec) error {
-	if run, ok := ctx.Value(Key{}).(interface{ AdmitErasure(api.ErasureSpec) error }); ok {
-		return run.AdmitErasure(spec)
+// WithCaller returns spec with the job of ctx as its caller, if there is one.
+func WithCaller(ctx context.Context, spec api.ErasureSpec) api.ErasureSpec {
+	if run, ok := ctx.Value(Key{}).(interface{ Caller() (queue, job string) }); ok {
+		spec.CallerQueue, spec.CallerJob = run.Caller()
 	}
-	return nil
+	return spec
 }

@@ -93,6 +93,7 @@ func (h *handler) readErasure(w http.ResponseWriter, r *http.Request) (q inspect
 		q.Receipt = inspect.ReceiptOfKey(id, key, spec.Topics)
 	}
 	q.Receipt.ErasesPublished, q.KeepsPublished = spec.Published == api.PublishedErase, spec.Published == api.PublishedKeep
+	q.CallerQueue, q.CallerJob = spec.CallerQueue, spec.CallerJob
 	return q, h.checkMayErase(r, &spec)
 }
 
@@ -194,7 +195,9 @@ func (d *dryRuns) forget(subject string, run *dryRun) {
 
 func (h *handler) dryRun(r *http.Request, q inspect.PlanErasure) (none api.ErasurePlan, _ *failure) {
 	ctx := context.WithValue(context.Background(), scopeKey{}, scopeOf(r.Context()))
-	subject := fmt.Sprintf("%s %s %q %t %t %t", q.Receipt.KeyDigest, q.Receipt.Job, q.Receipt.Topics, q.Receipt.ErasesPublished, q.KeepsPublished, q.IsQuick)
+	anonymous := q
+	anonymous.Receipt.ID = "" // a retry may have another id
+	subject := fmt.Sprintf("%#v", anonymous)
 	if login := h.login(r); login != nil {
 		subject += login.Name // the plan has only the topics that the user may see
 	}

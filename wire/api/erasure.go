@@ -34,6 +34,10 @@ type ErasureSpec struct {
 	// handlers have published without a key. If it is empty and the topics have
 	// any, the request is rejected.
 	Published string `json:"published,omitempty"`
+	// CallerQueue and CallerJob name the job that sends the request, which is
+	// rejected if it would erase that job. The libraries set them.
+	CallerQueue string `json:"caller_queue,omitempty"`
+	CallerJob   string `json:"caller_job,omitempty"`
 }
 
 // ErasureReceipt says what an erasure erases, without the key itself. It is all

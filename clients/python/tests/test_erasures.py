@@ -22,7 +22,6 @@ def test_a_job_cannot_erase_itself(mortarmq_broker, mortarmq_client, form):
             with pytest.raises(mortarmq.InvalidError, match=r"erase itself.*another key"):
                 mortarmq_client.erase(**own)
         assert not mortarmq_client.erasures()
-        mortarmq_client.plan_erasure(key="zoë", topics="all")
         mortarmq_client.erase(key="zoë", topics=["other"])
         mortarmq_client.erase(key="bob", topics="all")
         return "cleaned"
@@ -52,7 +51,7 @@ def test_a_published_job_cannot_erase_itself(mortarmq_broker, mortarmq_client, h
     def clean():
         with pytest.raises(mortarmq.InvalidError, match="erase itself"):
             mortarmq_client.erase(key="zoë", topics="all", published="erase")
-        return mortarmq_client.erase(key="zoë", topics="all", published="keep").state
+        return mortarmq_client.erase(key="zoë", topics="all").state
 
     @app.task("close")
     def close():
@@ -63,3 +62,20 @@ def test_a_published_job_cannot_erase_itself(mortarmq_broker, mortarmq_client, h
     with app.worker():
         close.options(key="zoë").publish()
         assert published.get(timeout=10).result(timeout=10) == "removing"
+
+
+def test_a_child_with_another_key_cannot_erase_its_parent(mortarmq_broker):
+    app = mortarmq.App(mortarmq_broker.url)
+
+    @app.task("forget", attempts=1)
+    def forget():
+        with pytest.raises(mortarmq.InvalidError, match=r"erase itself.*not as a child"):
+            app.client.erase(key="zoë", topics="all", published="keep")
+        return "refused"
+
+    @app.task("close")
+    def close():
+        return mortarmq.current_job().call("forget", forget.options(key="erasure"))
+
+    with app.worker():
+        assert close.options(key="zoë").publish().result(timeout=10) == "refused"

@@ -12,7 +12,6 @@ for (const form of ["without job", "with job", "in a step"]) {
     await other.create();
     const app = new App({ url: broker.url, defaults: { queue, attempts: 1 } });
     const erase = async (id?: string) => {
-      await client.planErasure({ key, topics: "all" });
       const refusal = /erase itself.*another key/;
       await assert.rejects(client.erase({ key, topics: "all" }), refusal);
       await assert.rejects(client.erase({ key: Buffer.from(key), topics: [queue] }), refusal);

@@ -40,7 +40,9 @@ type PlanErasure struct {
 	IsQuick bool
 	// KeepsPublished says that the caller has chosen api.PublishedKeep.
 	KeepsPublished bool
-	From           ErasureCursor // zero at first, and then ErasurePage.Next
+	// CallerQueue and CallerJob are those of api.ErasureSpec.
+	CallerQueue, CallerJob string
+	From                   ErasureCursor // zero at first, and then ErasurePage.Next
 }
 
 // ErasureCursor is the position of a dry run, with what it has counted so far.
@@ -101,6 +103,7 @@ type dryRun struct {
 	// undecidedTags has the tags of the key as a handler key, unless the caller
 	// has said what happens to such messages.
 	undecidedTags map[op.OwnerTag]bool
+	caller        plannedMark // the job that has sent the request, or zero
 	isQuick       bool
 	isDone        bool
 }
@@ -151,6 +154,31 @@ func (d *dryRun) open(s *State, q *PlanErasure) bool {
 			d.undecidedTags[r.Key.AsHandlerKey().In(topic)] = true
 		}
 	}
+	return d.sparesCaller(s, q)
+}
+
+// sparesCaller rejects the request, and returns false, if its own job would be
+// erased. That job would end without a retry or a dead letter, so whatever it
+// has yet to do would be lost silently.
+func (d *dryRun) sparesCaller(s *State, q *PlanErasure) bool {
+	t, ok := s.view.TopicByName([]byte(q.CallerQueue))
+	id, err := wire.ParseJobID(q.CallerJob)
+	if !ok || err != nil || id.Partition >= t.Partitions || !s.view.IsJobID(s.sessions.JobTag(t.ID), t.ID, id) {
+		return true // the caller is no job, or one of another broker
+	}
+	d.caller = plannedMark{t.ID, op.PartitionID(id.Partition), op.Sequence(id.Sequence)}
+	for _, group := range s.view.Readers(t.ID) {
+		s.view.Work().Visit(1)
+		if g, _ := s.view.Group(group); !g.Shared {
+			continue
+		}
+		label := s.view.Label(op.Origin{Group: group, Partition: d.caller.part, Sequence: d.caller.seq})
+		if d.doomed(t.ID, d.caller.part, d.caller.seq, label.Own, label.Root) != 0 {
+			s.Refuse(wire.CodeMalformedPayload, "this job would erase itself, and never finish: "+
+				"publish the job or the event that starts the erasure with another key, and not as a child or a hook of the key's jobs")
+			return false
+		}
+	}
 	return true
 }
 
@@ -160,7 +188,8 @@ func (d *dryRun) doomed(topic op.TopicID, p op.PartitionID, seq op.Sequence, tag
 	if d.marks.has[plannedMark{topic, p, seq}] || slices.ContainsFunc(tags, func(tag op.OwnerTag) bool { return d.tags[tag] }) {
 		return 1
 	}
-	if slices.ContainsFunc(tags, func(tag op.OwnerTag) bool { return d.undecidedTags[tag] }) {
+	// The caller's own job cannot be erased, so there is nothing to decide.
+	if d.caller != (plannedMark{topic, p, seq}) && slices.ContainsFunc(tags, func(tag op.OwnerTag) bool { return d.undecidedTags[tag] }) {
 		d.undecided = withNamed(d.undecided, topic.Source())
 	}
 	return 0

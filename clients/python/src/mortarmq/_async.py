@@ -14,7 +14,7 @@ from ._errors import ConflictError, InvalidError, NotFoundError
 from ._info import ErasureInfo, JobInfo, LimitInfo, QueueInfo, ScheduleInfo, State, StateFilter
 from ._loop import note
 from ._queues.connection import BaseClient, connection_of
-from ._queues.erasures import erasure_body, read_erasure, refuse_own_erasure
+from ._queues.erasures import erasure_body, read_erasure
 from ._queues.handles import (
     AsyncJobHandle,
     JobRef,
@@ -89,9 +89,7 @@ class AsyncClient(BaseClient):
                 without a key. If there are any, the call raises InvalidError unless you choose.
             id: 32 hexadecimal digits that make the call safe to repeat. By default they are random.
         """
-        body = erasure_body(key, job, topics, published, id)
-        if (caller := current_job()).id and not held_of(caller).has_run:
-            refuse_own_erasure(body, held_of(caller))
+        body = erasure_body(key, job, topics, published, id, held_of(current_job()))
         return read_erasure(await self._connection.backend().erasures("POST", "", body=body))
 
     async def plan_erasure(
@@ -110,7 +108,7 @@ class AsyncClient(BaseClient):
             topics: As in `erase`.
             published: As in `erase`.
         """
-        body = erasure_body(key, job, topics, published, None)
+        body = erasure_body(key, job, topics, published, None, held_of(current_job()))
         plan = await self._connection.backend().erasures("POST", "/dry-run", body=body)
         if refusal := plan.get("refusal"):
             raise ConflictError(refusal, code="QUOTA_EXCEEDED")

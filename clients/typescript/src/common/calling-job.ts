@@ -4,7 +4,6 @@ import { shared } from "./shared.js";
 export interface CallingJob {
   readonly id: string;
   readonly queue: string;
-  readonly key: string | Buffer;
 }
 
 const framesMax = 200;

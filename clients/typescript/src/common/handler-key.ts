@@ -14,7 +14,7 @@ interface Keyed {
 const running = shared("keyedJobs", new AsyncLocalStorage<{ job?: Keyed | undefined }>());
 
 /** Returns the digest by which the broker's erasures know a key. */
-export const digestKey = (key: string | Uint8Array): string =>
+const digestKey = (key: string | Uint8Array): string =>
   createHash("sha256").update("mortarmq key\0").update(key).digest("hex").slice(0, 16);
 
 /** Calls the handler of `job`, which is undefined for a batch. */

@@ -5,7 +5,6 @@ import { segment, Transport, type Call } from "../transport/transport.js";
 import {
   decodeErasure,
   encodeErasure,
-  refuseOwnErasure,
   type ErasureInfo,
   type ErasureOptions,
   type WireErasure,
@@ -70,7 +69,6 @@ export class Client {
    */
   async erase(options: ErasureOptions): Promise<ErasureInfo> {
     const call = { expect: "state", body: encodeErasure(options) };
-    refuseOwnErasure(options);
     return decodeErasure(await this.#callErasures("POST", "", call));
   }
 

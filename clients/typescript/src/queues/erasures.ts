@@ -1,8 +1,6 @@
 import { randomBytes } from "node:crypto";
 import { jobOnStack } from "../common/calling-job.js";
 import { invalid } from "../common/errors.js";
-import { currentHandlerKey, digestKey } from "../common/handler-key.js";
-import { mistake } from "../common/mistakes.js";
 import { refuseUnknown } from "../common/options.js";
 import { senders } from "../common/sender.js";
 
@@ -47,20 +45,10 @@ export function encodeErasure(options: ErasureOptions): object {
   }
   const scope = topics === "all" ? { all: true } : { topics };
   const encoded = { key: Buffer.from(key).toString("base64"), key_encoding: "base64" };
-  return { id, job, published, ...encoded, ...scope };
-}
-
-/** Throws if the erasure would cancel the caller's job, which would get no retry or dead letter. */
-export function refuseOwnErasure({ key, job, topics, published }: ErasureOptions): void {
-  // A handler without a `job` parameter has no async context.
+  // The broker does not let a job erase itself. A handler without a `job` parameter has no sender.
   const caller = senders.getStore()?.job ?? jobOnStack();
-  if (!caller || (topics !== "all" && !topics?.includes(caller.queue))) return;
-  const hasKey = key?.length && Buffer.from(key).equals(Buffer.from(caller.key));
-  const hasHandlerKey = key && published === "erase" && digestKey(key) === currentHandlerKey();
-  if (hasKey || hasHandlerKey || job === caller.id) {
-    const cure = "give the job or the event that starts the erasure another key";
-    throw mistake(`this job would erase itself, and never finish: ${cure}`);
-  }
+  const from = { caller_queue: caller?.queue, caller_job: caller?.id };
+  return { id, job, published, ...encoded, ...scope, ...from };
 }
 
 export function decodeErasure({ id, state, removed, waits_for = [] }: WireErasure): ErasureInfo {

@@ -7,10 +7,8 @@ from collections.abc import Sequence
 lazy import secrets
 
 from .._errors import InvalidError
-from .._handler_key import digest_key
 from .._info import ErasureInfo
-from .._job import mistake
-from .._values import JSON, read_handler_key
+from .._values import JSON
 from .held import HeldJob
 
 
@@ -20,6 +18,7 @@ def erasure_body(
     topics: Sequence[str],
     published: str | None,
     id: str | None,
+    caller: HeldJob,
 ) -> JSON:
     """Return the body of an erasure. It always has an id, so that the request can be retried."""
     if isinstance(topics, str) and topics != "all":
@@ -33,18 +32,9 @@ def erasure_body(
         "key_encoding": "base64",
         "job": job,
         "published": published,
+        **({} if caller.has_run else {"caller_queue": caller.queue, "caller_job": caller.id}),
         **({"all": True} if topics == "all" else {"topics": list(topics)}),
     }
-
-
-def refuse_own_erasure(body: JSON, job: HeldJob) -> None:
-    """Raise if the erasure would cancel `job`, which would get no retry and no dead letter."""
-    has_digest = read_handler_key(job.item) == digest_key(base64.b64decode(body["key"]))
-    has_key = has_digest and (job.item.get("key") or body["published"] == "erase")
-    is_in_scope = body.get("all") or job.queue in body["topics"]
-    if is_in_scope and (has_key or job.id == body["job"]):
-        cure = "give the job or the event that starts the erasure another key"
-        raise mistake(InvalidError(f"this job would erase itself, and never finish: {cure}"))
 
 
 def read_erasure(raw: JSON) -> ErasureInfo:
