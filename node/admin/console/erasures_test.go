@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -41,4 +42,26 @@ func TestErase(t *testing.T) {
 	p.lacks("anna")
 	n.wantReady("orders", 1)
 	n.wantReady("payroll", 3)
+}
+
+// Goal: the form erases what a key's handlers have published only on request.
+func TestErasePublished(t *testing.T) {
+	t.Parallel()
+	p, n := newTab(t), openNode(t, "", nil).dial("")
+	n.queue("mail", api.TopicSpec{})
+	headers := client.Headers{{Name: wire.HeaderHandlerKey, Value: wire.KeyDigest([]byte("anna"))}}
+	n.publish("mail", 1, func(int) client.Message { return client.Message{Headers: headers} })
+	p.visit(n.url)
+	p.click("#nav a", "Erasures")
+	p.see("There is no erasure.")
+	p.fill("erased_key", "anna")
+	p.fill("erased_topics", ">")
+	p.click("button", "Count")
+	p.see("without a key, in mail")
+	p.eval(`void (document.getElementsByName("erased_published")[0].value = "erase")`)
+	p.click("button", "Count")
+	p.see("mail 1 message")
+	p.click("dialog button", "Erase")
+	p.see("has begun", "complete")
+	n.wantReady("mail", 0)
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/wire"
 )
 
 // Goal: an event without a key can be erased by the id that a subscriber has
@@ -68,4 +69,16 @@ func TestErase(t *testing.T) {
 	restore("/away/old", "", exitOK, "no later erasure is known")
 	restore("/away/old", "--erasures-file "+top+"/list", exitOK, "begins 2 erasures")
 	restore("/away/old", "--erasures-file "+top+"/other", exitUsage, "no list of erasures")
+}
+
+// Goal: erase demands a choice about what a handler of the key has published.
+// The receipt keeps that choice for a restore.
+func TestErasePublished(t *testing.T) {
+	b := newBroker(t, nil)
+	b.prints("topics create q --queue", exitOK)
+	b.publishJobs("q", client.Message{Headers: client.Headers{{Name: wire.HeaderHandlerKey, Value: wire.KeyDigest([]byte("anna"))}}})
+	b.prints("erase --key anna --all --yes", exitUsage, "without a key, in q")
+	b.prints("erase --key anna --all --yes --published all", exitUsage, `"erase" or "keep"`)
+	b.prints("erase --key anna --all --dry-run --published keep", exitOK, "nothing matches")
+	b.prints("erase --key anna --all --yes --wait --published erase --json", exitOK, `"messages": 1`, `"erases_published": true`)
 }
