@@ -58,7 +58,7 @@ func TestErasePublished(t *testing.T) {
 	p.fill("erased_topics", ">")
 	p.click("button", "Count")
 	p.see("without a key, in mail")
-	p.eval(`void (document.getElementsByName("erased_published")[0].value = "erase")`)
+	p.choose("erased_published", "Erase")
 	p.click("button", "Count")
 	p.see("mail 1 message")
 	p.click("dialog button", "Erase")
