@@ -3,6 +3,7 @@
 package compat
 
 import (
+	"fmt"
 	"os"
 	"strings"
 	"syscall"
@@ -14,12 +15,13 @@ import (
 
 // Goal: the steps of upgrading.md for three voters, a standby and the outbox
 // relay, while the last release's workers in all languages run workflows, and
-// its Celery transport runs chains. The cluster is upgraded with a pin, taken
-// back, and upgraded permanently. No workflow or task is lost, no saved step
-// runs again, and no row is parked. Sleeping and held workflows, streams,
-// limits and the history are preserved, also on the standby, and one bucket
-// takes the backups of all stages. This tree's publishers and Celery transport
-// work at every stage, including with the release's leader and relay.
+// its Celery transport runs chains. The cluster is upgraded with the format
+// "stored", taken back, upgraded with a pin, and finalized. No workflow or task
+// is lost, no saved step runs again, and no row is parked. Sleeping and held
+// workflows, streams, limits and the history are preserved, also on the
+// standby, and one bucket takes the backups of all stages. This tree's
+// publishers and Celery transport work at every stage, including with the
+// release's leader and relay.
 func TestUpgradeUnderReleasedWorkers(t *testing.T) {
 	if *released == "" {
 		t.Skip("it needs the released libraries and PostgreSQL: run .ci/clients upgrade")
@@ -30,10 +32,11 @@ func TestUpgradeUnderReleasedWorkers(t *testing.T) {
 	workers, publishers := scriptsIn(*released, "shipments"), scriptsIn(*project, "publisher")
 	workers["go"], publishers["go"] = buildApp(t, r.treeWith(t, "shipments"), "shipments"), buildApp(t, root, "publisher")
 
+	const stored = "--format-version=stored"
 	c := newCluster(t)
 	var urls []string
 	for i := range c.nodes {
-		c.start(i, old, "--listen-http", testkit.FreeAddr(t), "--listen-admin", testkit.FreeAddr(t))
+		c.start(i, old, stored, "--listen-http", testkit.FreeAddr(t), "--listen-admin", testkit.FreeAddr(t))
 		urls = append(urls, "http://"+c.nodes[i].http)
 	}
 	c.lead(0)
@@ -104,10 +107,10 @@ func TestUpgradeUnderReleasedWorkers(t *testing.T) {
 		t.Logf("all nodes run %s %v: %d workflows lack their signal, %d have slept throughout, %d are held, and limits hold back %d jobs",
 			p, args, load.count("shipments WHERE NOT signalled"), len(load.sleepers), len(withHeldJob), rationedPerQueue*len(shipmentQueues))
 	}
-	roll(r.format, now, r.pin())
+	roll(r.format, now, stored)
 	roll(r.format, old)
 	roll(r.format, now, r.pin())
-	roll(format.Newest, now)
+	roll(format.Newest, now, fmt.Sprint("--format-version=", format.Newest))
 	now.awaitNewestLog(c.nodes[:]...)
 	flows()
 	load.tryPublishers(publishers)
