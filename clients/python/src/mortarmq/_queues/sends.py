@@ -185,9 +185,9 @@ class Sends:
                 mark = _Mark(digest, shape, *group, self._positions[group])
                 self._positions[group] += 1
             if keys := self._exact.get((digest, group)):
-                earlier = self._notes.get(keys.pop(0))
+                key = keys.pop(0)
                 if id != IN_OUTBOX:
-                    return Send(earlier)
+                    return Send(self._notes.get(key))
                 is_in_doubt = moment.is_replaying and not moment.has_proceeded
                 return Send(problem=_REPEATS_ROW) if is_in_doubt else UNTRACKED
             if not has_id and (earlier := self._match(mark, moment)) is not None:
