@@ -167,7 +167,8 @@ test("a subscriber selects kinds from a union that is inside another schema", as
     const { app, start } = service();
     const topic = app.topic(newQueue().name, { schema: ofTopic });
     const totals: number[] = [];
-    const options = { ...earliest, schema, attempts: 1 };
+    // With `retryOn`, an unknown kind is dead instead of waiting for a newer worker.
+    const options = { ...earliest, schema, retryOn: [RangeError] };
     const subscriber = topic.subscriber("s", options, ({ total }) => totals.push(total));
     await topic.publish({ type: "paid", total: 0 });
     await raw(topic.name, { type: "refunded", total: 1 });

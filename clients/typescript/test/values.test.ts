@@ -68,7 +68,10 @@ for (const isRecorded of [true, false]) {
           x ? job.step("s", effect).catch(() => {}) : (effect() as unknown),
         );
         await assert.rejects(task.publish({ x: [value] }), at(`task t${i}: argument x`));
-        await assert.rejects((await task.publish()).result(), at("result"));
+        const result = (await task.publish()).result();
+        // The promises in a returned array are awaited, so nothing is lost.
+        if (value instanceof Promise) assert.deepEqual(await result, [await value, 1]);
+        else await assert.rejects(result, at("result"));
         await assert.rejects((await task.publish({ x: 1 })).result(), at('step "s"'));
         await assert.rejects(waiting.signal("end", [value, 1]), at('signal "end"'));
         assert.equal(effects, 2);
