@@ -91,6 +91,106 @@ test("a step may modify an input that it returns", async () => {
   assert.deepEqual(result, [120]);
 });
 
+test("a replay is held if it skips a step that has changed a variable of the handler", async () => {
+  const mistakes: Record<string, Parameters<typeof run>[0]> = {
+    async orderId(_, job) {
+      let orderId;
+      await job.step("create", () => void (orderId = "order-17"));
+      return job.step("ship", () => `shipping ${orderId!}`);
+    },
+    async receipts(_, job) {
+      const receipts: string[] = [];
+      for (const name of ["anna", "bert"]) await job.step(name, () => receipts.push(name));
+      return { all: [...receipts] };
+    },
+    async state(_, job) {
+      const state = { order: { total: 0 } };
+      const add = () => (state.order.total += 120);
+      await job.step("add", add);
+      return state;
+    },
+    async isPaid(_, job) {
+      let round = 0,
+        isPaid = false;
+      // oxlint-disable-next-line no-unmodified-loop-condition -- the step modifies it
+      while (!isPaid && round < 3) await job.step(`poll-${round++}`, () => (isPaid = true));
+    },
+  };
+  for (const [name, handler] of Object.entries(mistakes))
+    await assert.rejects(run(handler), new RegExp(`has changed its outer variable "${name}"`));
+});
+
+test("a step may change a variable whose value no later code needs", async () => {
+  let charges = 0;
+  const connect = () => ({ query: () => 1, close() {} });
+  const programs: Record<string, Parameters<typeof run>[0]> = {
+    async ofTheModule(_, job) {
+      await job.step("charge", () => charges++);
+      return charges;
+    },
+    async scratch(_, job) {
+      let response;
+      const first = await job.step("a", () => ((response = { n: 0 }), response.n));
+      return first + (await job.step("b", () => ((response = { n: 1 }), response.n)));
+    },
+    async onlyLogged(_, job) {
+      let tries = 0;
+      await job.step("a", () => tries++);
+      await job.step("b", () => tries++);
+      job.log.info(`it took ${tries} tries`, { tries });
+      return 1;
+    },
+    async openedOnDemand(_, job) {
+      let pool: ReturnType<typeof connect> | undefined;
+      await job.step("a", () => {
+        if (!pool) pool = connect();
+      });
+      return job.step("b", () => (pool ??= connect()).query());
+    },
+    async closed(_, job) {
+      let browser: ReturnType<typeof connect> | undefined;
+      try {
+        return await job.step("a", () => (browser = connect()).query());
+      } finally {
+        if (browser) browser.close();
+      }
+    },
+    async reloadedRow(_, job) {
+      const user = structuredClone({ id: 1, isPaid: false });
+      await job.step("pay", () => (user.isPaid = true));
+      return user.id;
+    },
+    async waived(_, job) {
+      const memo = new Map<string, number>();
+      await job.options({ compare: false }).step("a", () => void memo.set("rate", 1));
+      return memo.get("rate") ?? 1;
+    },
+    // A bundler would rename the inner variables.
+    shadowed: new Function(`return async (_, job) => {
+      let id = 1, rows = [];
+      await job.step("a", () => { let id; id = 2; [[]].forEach((rows) => rows.push(id)) });
+      return id + rows.length;
+    }`)(),
+    minified: new Function(
+      `return async(e,t)=>{let n=1;await t.step("a",()=>{let r=Date.now(),n=r;return n});return n}`,
+    )(),
+  };
+  for (const [name, handler] of Object.entries(programs)) assert.equal(await run(handler), 1, name);
+});
+
+test("Promise.all calls a query's then once, and still reports what it rejects", async () => {
+  let queries = 0;
+  // oxlint-disable-next-line no-thenable -- query builders are such objects
+  const query = { then: (resolve: (rows: number) => void) => resolve(++queries) };
+  const result = await run(async () => [
+    await Promise.all([query, "plain"]),
+    await Promise.all(new Set([1, 2])),
+    await Promise.all([query, Promise.reject(new Error("down"))]).catch(String),
+  ]);
+  assert.deepEqual(result, [[1, "plain"], [1, 2], "Error: down"]);
+  assert.equal(queries, 2);
+});
+
 /** Bills each of the days `first` in a loop, which a replay finds as the days `later`. */
 function bill(toInput: (day: string, runs: number) => unknown, first: string[], later = first) {
   let runs = 0;

@@ -927,7 +927,8 @@ test("a test replays a long workflow a bounded number of times, and once at its 
   const task = app.task("long", { attempts: 1 }, async (_, job) => {
     runs++;
     let total = 0;
-    for (let i = 0; i < 200; i++) await job.step(`add ${i}`, () => void (total += 7));
+    const add = (n: number) => (total += n); // the step's own source does not show this change
+    for (let i = 0; i < 200; i++) await job.step(`add ${i}`, () => void add(7));
     await job.write("the end");
     return total;
   });

@@ -121,6 +121,46 @@ for (const isRecorded of [true, false]) {
         );
       });
 
+      test("a branch that is in a query when another one ends the run sends once", async (t) => {
+        const { app, options, start, double } = setUp(t, isRecorded);
+        const mail = app.task("mail", options, (_: object) => {});
+        let tries = 0;
+        const notify = async (ids: Set<string>) => {
+          await sleep(300);
+          ids.add((await mail.publish({})).id);
+        };
+        const calls: Record<string, (job: Job) => Promise<unknown>> = {
+          child: (job) => job.call("child", double, { n: 1 }),
+          wait: (job) => job.wait("wait", 100),
+          step: (job) => job.step("step", () => {}),
+          failure: (job) => job.step("step", () => assert.ok(tries++)),
+          nested: (job) => Promise.allSettled([job.wait("a", 100), job.wait("b", 100)]),
+        };
+        for (const [name, call] of Object.entries(calls)) {
+          const ids = new Set<string>();
+          await (
+            await start(async (job) => void (await Promise.all([call(job), notify(ids)])), 2)
+          ).result();
+          assert.equal(ids.size, 1, name);
+        }
+      });
+
+      test("a wait does not stall the branch that leads to its signal", async (t) => {
+        const { start } = setUp(t, isRecorded);
+        let requests = 0;
+        const request = async (job: Job) => {
+          await sleep(100);
+          await job.step("request", () => requests++);
+        };
+        const handle = await start(
+          async (job) => (await Promise.all([job.waitForSignal("approval"), request(job)]))[0],
+        );
+        await handle.suspension();
+        assert.equal(requests, 1);
+        await handle.signal("approval", "yes");
+        assert.equal(await handle.result(), "yes");
+      });
+
       test("a signal that is in flight when another branch waits is sent once", async (t) => {
         const { start } = setUp(t, isRecorded);
         const receiver = await start(async (job) => {

@@ -15,6 +15,7 @@ import {
 import type { RunClock } from "../common/run-clock.js";
 import type { Schema } from "../common/schema.js";
 import { senders } from "../common/sender.js";
+import { watchJoins } from "../workflows/branches.js";
 import type {
   AllStepOptions,
   ArgsOf,
@@ -113,6 +114,7 @@ export async function concluding(job: Job, handler: () => unknown): Promise<unkn
 
 /** Calls a handler in an async context that tells the job's workflow of each publish and signal. */
 export function asSender(job: Job, handler: () => unknown): unknown {
+  watchJoins();
   return senders.run(linkOf(job), handler);
 }
 

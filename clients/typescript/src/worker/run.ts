@@ -9,6 +9,7 @@ import { encode, type Encoded } from "../common/payload.js";
 import type { Schema } from "../common/schema.js";
 import { hasId, inOutbox, type Content, type Send, type Sending } from "../common/sender.js";
 import type { Strictness } from "../common/strictness.js";
+import { Branches } from "../workflows/branches.js";
 import type { ReplayCache } from "../workflows/cache.js";
 import { Notebook } from "../workflows/notebook.js";
 import { Sends } from "../workflows/sends.js";
@@ -174,6 +175,7 @@ export class Run implements JobLink, Host, LogContext {
   hint: object | undefined;
   sends: Sends | undefined;
   readonly sending = new Set<Promise<unknown>>();
+  readonly branches = new Branches();
   readonly began = performance.now();
   burst: number | undefined;
   isDone = false;

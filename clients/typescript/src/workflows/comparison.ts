@@ -1,3 +1,4 @@
+import { findAssigned } from "./assignments.js";
 import { digestOf, digestsOf, type Digests } from "./digest.js";
 import type { Facts, Step } from "./store.js";
 import type { StepFunction } from "./types.js";
@@ -155,6 +156,12 @@ export class Comparison {
       const owner = digests[kind] && this.#recorded.get(identify(callee, digests[kind]));
       if (owner !== undefined) this.#onMoved(name, owner);
     }
+  }
+
+  /** Names a variable that a step's function changes, and that the handler then reads. */
+  findChange(run: StepFunction<unknown>): string | undefined {
+    const name = findAssigned(this.#source(), String(run));
+    return name && `outer variable "${name}"`;
   }
 
   /** Wraps a step's function, so that `facts` record if the step modifies its `input`. */

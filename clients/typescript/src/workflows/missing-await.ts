@@ -1,13 +1,11 @@
 // Finds a missing `await` in the source of a handler. At run time, a promise that is tested for
 // truth or dropped looks like one that will be awaited later, until the effect has happened.
+import { closingOf, commentsAndTexts, statementBefore } from "./code.js";
 
-const commentsAndTexts = /\/\/.*|\/\*[^]*?\*\/|(["'`])(?:\\[^]|(?!\1)[^\\])*\1/g;
 const waits = "ask|waitForSignal|first|wait";
 const calls = `${waits}|step|options|call|start|map`;
 const loopProblem = "forEach does not await its callbacks: use for...of, or Promise.all with map";
 const mapProblem = "it drops the promises of map: pass them to Promise.all, and await that";
-// In code without semicolons, a line break between two words or values ends a statement too.
-const statementEnd = /[;{}]|(?<=[\w$)\]])(?<!\bawait)[ \t\r]*\n\s*(?=[\w$])/;
 /** Matches the end of an expression that is surely no stream. */
 const collection =
   /(?<![\w$.)\]])(?:\[\]|(?:Map\.groupBy|Object\.(?:values|entries|keys)|Array\.from|new(?:Map|Set))\(\))$/;
@@ -98,31 +96,6 @@ function asyncLoops(code: string, events?: string): { body: string; after: strin
   });
 }
 
-/**
- * Returns the unfinished statement at the end of `code`, without white space and without the
- * content of closed brackets. Each `await` or `return` becomes `@`.
- */
-function statementBefore(code: string): string {
-  const opened: number[] = [];
-  const outline: string[] = [];
-  for (const char of code) {
-    if (")]}".includes(char)) outline.length = opened.pop() ?? outline.length;
-    outline.push(char);
-    if ("([{".includes(char)) opened.push(outline.length);
-  }
-  const statement = outline.join("").split(statementEnd).at(-1)!;
-  return statement.replace(/\b(?:await|return)\b/g, "@").replace(/\s|\?(?=\.|$)/g, "");
-}
-
 /** Reports whether no other variable or parameter seems to have this name. */
 const isOnlyDeclaration = (code: string, name: string): boolean =>
   code.match(new RegExp(`\\b${name}\\s*(?:=(?!=)|\\)\\s*=>|of\\b)`, "g"))?.length === 1;
-
-/** Returns the index of the parenthesis that closes the one at `start`. */
-function closingOf(code: string, start: number): number {
-  for (let at = start, depth = 0; at < code.length; at++) {
-    if (code[at] === "(") depth++;
-    if (code[at] === ")" && --depth === 0) return at;
-  }
-  return code.length;
-}

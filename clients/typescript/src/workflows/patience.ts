@@ -1,5 +1,6 @@
 import { performance } from "node:perf_hooks";
 import { clearTimeout, setTimeout } from "node:timers";
+import { setTimeout as sleep } from "node:timers/promises";
 import type { ReplayOptions } from "./session.js";
 
 const firstMillis = 1000;
@@ -17,6 +18,7 @@ const sparedFactor = 10;
  */
 const recordedFactor = 10;
 const briefShare = 1 / 20;
+const pollMillis = 5;
 
 /** How many times a test or `check` replays a job whose divergence may be due to timing. */
 export const offersTried = 3;
@@ -66,6 +68,17 @@ export class Patience {
     const hasMoved = await this.sleep(millis, signal);
     if (!hasMoved) this.#remember(stall, millis);
     return hasMoved;
+  }
+
+  /** Like `waitAt`, but it waits until `hasMoved` is true. */
+  async pollAt(stall: string, millis: number, hasMoved: () => boolean): Promise<boolean> {
+    if (this.#isKnown(stall)) return false;
+    for (const end = performance.now() + millis; performance.now() < end;) {
+      await sleep(pollMillis);
+      if (hasMoved()) return true;
+    }
+    this.#remember(stall, millis);
+    return false;
   }
 
   /** Like `waitAt`, but always waits, even if another job has just timed out at the same calls. */

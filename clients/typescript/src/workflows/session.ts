@@ -9,9 +9,11 @@ import type { Encoded } from "../common/payload.js";
 import type { RunClock } from "../common/run-clock.js";
 import type { Strictness } from "../common/strictness.js";
 import { isForeign } from "../transport/transport.js";
+import type { Branches } from "./branches.js";
 import type { ReplayCache } from "./cache.js";
 import type { Grace } from "./grace.js";
 import { Notebook } from "./notebook.js";
+import { Patience } from "./patience.js";
 import { Source } from "./secrets.js";
 import { dropRewound, parkedIn, parkSends, sentPrefix, type Sends } from "./sends.js";
 import {
@@ -75,6 +77,7 @@ export interface Host extends Start {
   readonly sends: Sends | undefined;
   /** The publishes and signals outside steps that are in flight. */
   readonly sending: Set<Promise<unknown>>;
+  readonly branches: Branches;
   /**
    * Is called when a step that has read the job's signal returns. It throws if the result must be
    * discarded, because an abort may have cut the step short.
@@ -222,6 +225,9 @@ export class Interrupted extends Suspended {
   }
 }
 
+/** Extends the base timeout of `Patience` to the five seconds that a busy branch gets. */
+const branchMillis = 4000;
+
 const noRoomCodes = new Set([
   "QUOTA_EXCEEDED",
   "STORAGE_HIGH_WATERMARK",
@@ -253,6 +259,8 @@ export class Session {
   /** The statuses that earlier runs have saved. */
   statuses: Saved["statuses"] | undefined;
   restarts = 0;
+  /** Counts the workflow calls that the handler has begun. */
+  calls = 0;
   grace: Grace | undefined;
   /**
    * Whether the workflow has a call that an earlier release has saved by default. That release sent
@@ -369,6 +377,20 @@ export class Session {
       await Promise.allSettled(this.#sending);
       await nextTurn();
     } while (this.#sending.size > 0);
+  }
+
+  /**
+   * Waits for a while if `isBusy` says that a branch is doing other work, such as a query, after
+   * which it may make a call or a send. Reports whether that work has ended in time.
+   */
+  async awaitBranch(isBusy: (branches: Branches) => boolean): Promise<boolean> {
+    const { host, calls } = this;
+    if (!host || host.isDry || host.reason || !isBusy(host.branches)) return false;
+    const hasMoved = () => this.calls > calls || Boolean(host.reason) || !isBusy(host.branches);
+    const patience = new Patience(this.options, 0);
+    // The branch may just as well be waiting for a semaphore, and a test has little time for that.
+    const millis = patience.allow(host.test ? 0 : branchMillis, true);
+    return this.waitForBroker(patience.pollAt("a busy branch", millis, hasMoved));
   }
 
   async #untilEmpty(sets: Set<Promise<unknown>>[]): Promise<void> {

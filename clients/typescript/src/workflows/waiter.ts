@@ -2,6 +2,7 @@ import { performance } from "node:perf_hooks";
 import { clearInterval, setInterval } from "node:timers";
 import { setTimeout as sleep } from "node:timers/promises";
 import { findTracer } from "../common/tracing.js";
+import type { Branches } from "./branches.js";
 import { spendingOf } from "./costs.js";
 import type { Failures } from "./failures.js";
 import type { Replay } from "./replay.js";
@@ -162,8 +163,9 @@ export class Waiter {
       await session.afterTurn();
       // With `hold`, the broker records the wait but does not suspend the job. That is needed while
       // the wait must be announced, or other branches may still have something to do.
+      const hasBranches = Math.max(this.#open.size, session.host?.branches.count ?? 0) > 1;
       const hold =
-        announce !== undefined || this.#open.size > 1 || session.isBusy || this.#mayBeAbandoned();
+        announce !== undefined || hasBranches || session.isBusy || this.#mayBeAbandoned();
       if (hold && mayPark) await this.#park(wait.name);
       const options = { hold: hold || undefined, check: wantsOffers || undefined };
       const step = await this.#send({ ...wait, ...reply, ...options }, isNew, factsOnce);
@@ -251,11 +253,16 @@ export class Waiter {
     const session = this.#session;
     const mayGoOn = () =>
       !session.isOver && !session.end && performance.now() - session.lastCallEnded < lingerMillis;
-    await session.untilIdle();
-    while (this.#mayBeAbandoned() && mayGoOn()) {
-      await sleep(20);
+    // A branch that is in no wait would stall until the wake, which may depend on that branch.
+    const isBusy = ({ count }: Branches) =>
+      !session.isOver && !session.end && this.#open.size > 0 && count > this.#open.size;
+    do {
       await session.untilIdle();
-    }
+      while (this.#mayBeAbandoned() && mayGoOn()) {
+        await sleep(20);
+        await session.untilIdle();
+      }
+    } while (await session.awaitBranch(isBusy));
   }
 
   #mayBeAbandoned(): boolean {

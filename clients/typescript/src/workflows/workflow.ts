@@ -342,7 +342,7 @@ export class Workflow implements Calls {
           const facts = step?.facts ? { ...step.facts } : stamp();
           Object.assign(facts, toFacts(args));
           facts.once = once;
-          if (facts.changed) delete facts.changed;
+          facts.changed = options?.compare === false ? undefined : this.#comparison.findChange(run);
           if (facts.failure) delete facts.failure;
           const watched = args ? this.#comparison.watch(run, options?.input, facts) : run;
           const noted = options?.schema ? this.#notingType(name, options.schema, watched) : watched;
@@ -794,16 +794,17 @@ export class Workflow implements Calls {
     // Promise.all rejects at the first failure, but the other steps still take effect, so wait
     // until they are saved.
     await session.settled();
+    const hasFailed = () =>
+      session.end ? session.end instanceof Interrupted : handler.status === "rejected";
+    // The next run must know of the sends that other branches are still making.
+    if (session.end instanceof ReplayedInTest || (hasFailed() && isFirst && this.stepBegan))
+      await session.awaitBranch(({ pending }) => pending > 0);
     if (session.end instanceof ReplayedInTest) await session.parkSends();
     if (this.isSuspended) return undefined;
-    // The next run must know of the sends that other branches are still making.
     if (session.end || handler.status === "rejected") await session.untilSent();
     // Ignore the rejection here, because a failed write has already set `session.end`.
     if (this.#chunks) await session.flushChunks()?.catch(() => {});
-    const hasFailed = session.end
-      ? session.end instanceof Interrupted
-      : handler.status === "rejected";
-    if (hasFailed && isFirst && this.stepBegan) await session.parkAfterFailure();
+    if (hasFailed() && isFirst && this.stepBegan) await session.parkAfterFailure();
     if (session.end) throw session.end instanceof Interrupted ? session.end.cause : session.end;
     if (this.#failures.hasCatchable)
       await this.#failures.countAllCatchable(handler.status === "fulfilled");
@@ -923,6 +924,7 @@ export class Workflow implements Calls {
       this.#unfinished.add(name);
       this.#underWay.add(name);
       this.#session.turns.enter();
+      this.#session.calls++;
       const open = this.#openCalls.enter(name, kind);
       try {
         const value = await operation();
