@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io/fs"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -131,6 +132,41 @@ func TestPublishBesideStep(t *testing.T) {
 				return "", task.Wait(ctx, "pause", time.Second)
 			})
 			wantText(t, fmt.Sprint(end, " with alerts: ", len(ids)), `done: "" with alerts: 1`)
+		})
+	}
+}
+
+// Goal: a publish that is in flight when another goroutine ends the run is sent
+// once, and a wait that depends on it is not kept from it.
+func TestPublishBesideWait(t *testing.T) {
+	for _, isFailure := range []bool{false, true} {
+		deploying(t, func(d *deployment) {
+			var published, runs atomic.Int32
+			d.opt.Middleware = []task.Middleware{{Publish: func(queue string, next task.Publisher) task.Publisher {
+				return func(ctx context.Context, m client.Message) (client.Result, error) {
+					if queue == "alerts" {
+						published.Add(1)
+						time.Sleep(time.Second)
+					}
+					return next(ctx, m)
+				}
+			}}}
+			end := d.run(func(ctx context.Context) (string, error) {
+				if _, err := task.Step(ctx, "first", succeed); err != nil {
+					return "", err
+				}
+				var branch errgroup.Group
+				branch.Go(func() error { _, err := d.alert(ctx); return err })
+				time.Sleep(time.Millisecond)
+				if runs.Add(1) == 1 && isFailure {
+					return "", fs.ErrClosed
+				}
+				if err := task.Wait(ctx, "pause", 10*time.Second); err != nil {
+					return "", err
+				}
+				return "", branch.Wait()
+			})
+			wantText(t, fmt.Sprint(end, " with alerts: ", published.Load()), `done: "" with alerts: 1`)
 		})
 	}
 }

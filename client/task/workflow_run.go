@@ -105,7 +105,7 @@ type run struct {
 	deferredBytes     int
 
 	mu      sync.Mutex
-	idle    sync.Cond             // broadcast when a call ends, or isSuspending becomes false
+	idle    sync.Cond             // broadcast when a call or a send ends, or isSuspending becomes false
 	sets    map[string]*api.Step  // the latest state of the sets of children that this run has used, by name
 	numbers map[string]stepNumber // the counters of numbered steps, by name
 	waits   map[string]int        // how many waits of each name have returned
@@ -128,6 +128,8 @@ type run struct {
 
 	parked       int // how many of the busy calls wait for a budget: see awaitBudget
 	isSuspending bool
+
+	sending, begunSends int // count the sends outside steps: see awaitSends
 
 	hasOverlap bool // two calls have been in progress concurrently
 	fanOut     fanOut

@@ -57,6 +57,8 @@ func (a *App) sendOnce(ctx context.Context, what string, content []any, id strin
 	if err := r.refuseAfterEnd(); err != nil {
 		return sent{}, err
 	}
+	r.countSending(1)
+	defer r.countSending(-1)
 	target, rest := fmt.Sprintf("%s %q", what, content[0]), fmt.Sprintf("%q", content[1:])
 	earlier, key := r.sends.begin(r.facts.stored, target, rest, id, r.replay.IsReplaying(), r.replay.HasBranches())
 	if earlier != nil && id == inOutbox {
@@ -191,12 +193,37 @@ func (r *run) parkingRequests(hasFailed bool) (requests []request) {
 // notes of sends that no call has carried, as statuses. A wait that is already
 // recorded, such as the one for a started child, takes no notes.
 func (r *run) parkSends(ctx context.Context) error {
-	for _, req := range r.parkingRequests(false) {
-		if _, err := r.change(ctx, req); err != nil {
-			return err
+	for {
+		sends := r.awaitSends()
+		for _, req := range r.parkingRequests(false) {
+			if _, err := r.change(ctx, req); err != nil {
+				return err
+			}
+		}
+		// Another goroutine may have sent something during those requests.
+		if r.awaitSends() == sends {
+			return nil
 		}
 	}
-	return nil
+}
+
+func (r *run) countSending(change int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.sending += change
+	r.begunSends += max(change, 0)
+	r.idle.Broadcast()
+}
+
+// awaitSends waits for the sends that other goroutines have in flight, because
+// their notes need the run's receipt. It returns how many sends have begun.
+func (r *run) awaitSends() int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for r.sending > 0 {
+		r.idle.Wait()
+	}
+	return r.begunSends
 }
 
 // parkAfterFailure stores the notes of sends that no call has carried, if the
@@ -212,6 +239,7 @@ func (r *run) parkAfterFailure(ctx context.Context, err error) {
 	if !isWorkflow {
 		return
 	}
+	r.awaitSends()
 	for _, req := range r.parkingRequests(true) {
 		// A refusal must not end the run, whose own error settles the job.
 		req.Checked, req.FinalFailures = true, true
