@@ -1,7 +1,6 @@
 import { performance } from "node:perf_hooks";
 import { clearTimeout, setTimeout } from "node:timers";
 import { setTimeout as sleep } from "node:timers/promises";
-import type { ReplayOptions } from "./session.js";
 
 const firstMillis = 1000;
 const millisWithoutTimeout = 64_000;
@@ -23,6 +22,15 @@ const pollMillis = 5;
 /** How many times a test or `check` replays a job whose divergence may be due to timing. */
 export const offersTried = 3;
 
+export interface PatienceOptions {
+  timeoutMillis?: number;
+  /**
+   * The recent waits that have timed out, by description. Until the time `until`, the task's other
+   * jobs skip the same wait, unless their base timeout exceeds `millis`.
+   */
+  stalls: Map<string, { millis: number; until: number }>;
+}
+
 /**
  * Decides how long a replay waits for a missing call. It needs a timeout, because a branch that is
  * running slow code looks the same as a branch that a deploy has removed.
@@ -30,7 +38,7 @@ export const offersTried = 3;
 export class Patience {
   /** Whether the timeout, which doubles each time that the job is held, has reached its maximum. */
   readonly isAtLimit: boolean;
-  readonly #stalls: ReplayOptions["stalls"];
+  readonly #stalls: PatienceOptions["stalls"];
   readonly #millis: number;
   /**
    * All waits end by this `performance.now()` time, so that the run does not time out and lose an
@@ -39,7 +47,7 @@ export class Patience {
   readonly #deadline: number;
   #interrupt: (() => void) | undefined;
 
-  constructor({ timeoutMillis, stalls }: ReplayOptions, holds: number) {
+  constructor({ timeoutMillis, stalls }: PatienceOptions, holds: number) {
     const limit = timeoutMillis ?? millisWithoutTimeout;
     this.#stalls = stalls;
     this.#millis = Math.min(firstMillis * 2 ** holds, limit);

@@ -13,7 +13,7 @@ import type { Branches } from "./branches.js";
 import type { ReplayCache } from "./cache.js";
 import type { Grace } from "./grace.js";
 import { Notebook } from "./notebook.js";
-import { Patience } from "./patience.js";
+import { Patience, type PatienceOptions } from "./patience.js";
 import { Source } from "./secrets.js";
 import { dropRewound, parkedIn, parkSends, sentPrefix, type Sends } from "./sends.js";
 import {
@@ -29,7 +29,7 @@ import { allowUnhandled } from "./unawaited.js";
 import { StreamWriter } from "./writer.js";
 
 /** The settings of a task that control how its jobs run and replay. */
-export interface ReplayOptions {
+export interface ReplayOptions extends PatienceOptions {
   /** Whether the job's children inherit its key, unless they have an `inheritKey` of their own. */
   passesKey: boolean;
   hasTimeoutPerStep: boolean;
@@ -37,14 +37,8 @@ export interface ReplayOptions {
   source: Source;
   retiredPatches: readonly string[];
   retiredCalls?: readonly { pattern: string; names: RegExp }[];
-  timeoutMillis?: number;
   /** The app's version, which the error of a diverged run names. */
   version?: string;
-  /**
-   * The recent waits for missing calls that have timed out, by description. Until the time `until`,
-   * the task's other jobs skip the same wait, unless their base timeout exceeds `millis`.
-   */
-  stalls: Map<string, { millis: number; until: number }>;
 }
 
 /** Returns the settings of a subscriber or a low-level worker, which have no options for them. */
