@@ -26,7 +26,6 @@ class Strictness:
         self.is_strict = is_strict
         self._prefix = f"{kind} {task}: " if task else ""
         self._warned: dict[str, object] = {}
-        self._looked_at: set[str] = set()
 
     def refuse(
         self, place: str, problem: str, cure: str, *, error: type[Exception] = TypeError
@@ -52,13 +51,6 @@ class Strictness:
         mine = object()  # if threads race, `setdefault` returns `mine` to only one of them
         if len(self._warned) < _PLACES_MAX and self._warned.setdefault(key, mine) is mine:
             log.warning("%s", self.text(place + path, problem, cure))
-
-    def is_first_look(self, place: str) -> bool:
-        """Return True only the first time `place` is seen, so that an expensive check runs once."""
-        is_first = place not in self._looked_at and len(self._looked_at) < _PLACES_MAX
-        if is_first:
-            self._looked_at.add(place)
-        return is_first
 
     def text(self, *parts: str) -> str:
         """Build a message from the task's name and `parts`, such as a place, problem and cure."""
