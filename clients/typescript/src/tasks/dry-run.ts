@@ -3,7 +3,7 @@
 import { clearTimeout, setTimeout } from "node:timers";
 import { decisiveOf } from "../common/control.js";
 import type { Delivery } from "../common/delivery.js";
-import { Log } from "../common/log.js";
+import { forShell, Log } from "../common/log.js";
 import { concluding } from "../worker/job.js";
 import { Run, type Owner, type Program } from "../worker/run.js";
 import { offersTried } from "../workflows/patience.js";
@@ -95,7 +95,7 @@ async function replayOffer(
     const unheard =
       added &&
       `the wait "${added.wait}" began without "${added.contender}", which will not wake the job: ` +
-        `after the deploy, run \`mortarmq jobs wake ${queue} --state suspended\``;
+        `after the deploy, run \`mortarmq jobs wake ${forShell(queue)} --state suspended\``;
     return { patches: run.workflow!.patches, changedCall, unheard, retiredCalls };
   } catch (error) {
     const hasDiverged = error instanceof Diverged;
