@@ -19,9 +19,9 @@ import (
 // "stored", taken back, upgraded with a pin, and finalized. No workflow or task
 // is lost, no saved step runs again, and no row is parked. Sleeping and held
 // workflows, streams, limits and the history are preserved, also on the
-// standby, and one bucket takes the backups of all stages. This tree's
-// publishers and Celery transport work at every stage, including with the
-// release's leader and relay.
+// standby. Subscribers keep their positions and their dead events, and one
+// bucket takes the backups of all stages. This tree's publishers and Celery
+// transport work at every stage, including with the release's leader and relay.
 func TestUpgradeUnderReleasedWorkers(t *testing.T) {
 	if *released == "" {
 		t.Skip("it needs the released libraries and PostgreSQL: run .ci/clients upgrade")
@@ -124,6 +124,11 @@ func TestUpgradeUnderReleasedWorkers(t *testing.T) {
 		s.finishOrders(queue)
 		s.finishTrips(queue+"-trips", hooks)
 		s.finishAgents(queue + "-agents")
+		s.finishRefund(queue + "-refunds")
+		s.finishRenewal(queue + "-renewals")
+		if queue != "go" {
+			s.finishSales(queue)
+		}
 	}
 	load.checkStreams(s.operator)
 	load.checkCursors()
