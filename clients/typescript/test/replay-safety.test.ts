@@ -6,6 +6,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import * as v from "valibot";
 import { z } from "zod";
 import { App, type Job } from "mortarmq";
+import { limiter } from "./limiter.js";
 
 const quiet = { warn() {}, error() {}, info() {}, debug() {} };
 
@@ -38,6 +39,24 @@ test("every way to send is skipped by a replay", async () => {
   assert.equal(recorder.jobs.length, 3);
   assert.deepEqual(recorder.events(topic), [7]);
   assert.equal(seen.size, 1);
+});
+
+test("a test's last replay repeats no send that has followed the last call", async () => {
+  const app = new App();
+  const mail = app.task("mail", {}, (_: { n: number }) => {});
+  const order = app.task("order", {}, async (_, job) => {
+    const limit = limiter(2);
+    const notify = async (n: number) => {
+      await job.step(`step-${n}`, () => sleep(20 * (5 - n)));
+      await job.wait(`wait-${n}`, "1h");
+      await mail.publish({ n });
+    };
+    await Promise.all([1, 2, 3, 4].map((n) => limit(() => notify(n))));
+  });
+  using recorder = app.testing();
+  await order.publish({});
+  await recorder.drain();
+  assert.equal(recorder.jobs.length, 1 + 4);
 });
 
 test("a replay holds a publish into the outbox, unless an id or a step makes it safe", async () => {
@@ -100,7 +119,10 @@ test("a replay is held if it skips a step that has changed a variable of the han
     },
     async receipts(_, job) {
       const receipts: string[] = [];
-      for (const name of ["anna", "bert"]) await job.step(name, () => receipts.push(name));
+      await job.step("pay", () => {
+        if (receipts.length > 1) throw new Error("they are paid");
+        for (const name of ["anna", "bert"]) receipts.push(name);
+      });
       return { all: [...receipts] };
     },
     async state(_, job) {
@@ -154,6 +176,33 @@ test("a step may change a variable whose value no later code needs", async () =>
       } finally {
         if (browser) browser.close();
       }
+    },
+    async cleanedUp(_, job) {
+      let file: string | undefined;
+      try {
+        return await job.step("a", () => ((file = "draft"), 1));
+      } finally {
+        if (file) await sleep(1);
+      }
+    },
+    async notReached(_, job) {
+      const errors: unknown[] = [];
+      let token = 1;
+      await job.step("a", () => {
+        try {
+          if (connect().query() === 401) token = 2;
+        } catch (error) {
+          errors.push(error);
+        }
+        if (token === 1) return;
+        token = 3;
+      });
+      return token + errors.length;
+    },
+    async ownMethod(_, job) {
+      const table = { add: (n: number) => n };
+      await job.step("a", () => table.add(1));
+      return table.add(1);
     },
     async reloadedRow(_, job) {
       const user = structuredClone({ id: 1, isPaid: false });

@@ -145,6 +145,26 @@ for (const isRecorded of [true, false]) {
         }
       });
 
+      test("a slow finally block of a suspended branch sends nothing", async (t) => {
+        const { app, options, start } = setUp(t, isRecorded);
+        const mail = app.task("mail", options, (_: { name: string }) => {});
+        const sent: string[] = [];
+        const branch = async (job: Job, name: string, millis: number) => {
+          try {
+            await job.waitForSignal(name);
+          } finally {
+            await sleep(millis);
+            await mail.publish({ name });
+            sent.push(name);
+          }
+        };
+        const flow = (job: Job) => Promise.all([branch(job, "a", 1), branch(job, "b", 50)]);
+        const handle = await start(async (job) => void (await flow(job)));
+        await handle.suspension();
+        await sleep(200);
+        assert.deepEqual(sent, []);
+      });
+
       test("a wait does not stall the branch that leads to its signal", async (t) => {
         const { start } = setUp(t, isRecorded);
         let requests = 0;

@@ -8,6 +8,7 @@ import { isMistake } from "../common/mistakes.js";
 import { encode, type Encoded } from "../common/payload.js";
 import type { Schema } from "../common/schema.js";
 import { hasId, inOutbox, type Content, type Send, type Sending } from "../common/sender.js";
+import { command } from "../common/shared.js";
 import type { Strictness } from "../common/strictness.js";
 import { Branches } from "../workflows/branches.js";
 import type { ReplayCache } from "../workflows/cache.js";
@@ -242,8 +243,10 @@ export class Run implements JobLink, Host, LogContext {
     if (!content) return undefined;
     this.sends ??= new Sends(this.notebook);
     const send = this.sends.begin(what, content, this.workflow?.moment, id);
-    // An id makes a send fit to repeat, so `check` does not object to it.
-    const isSkipped = this.isDry && hasId(id) && id !== inOutbox && !send?.earlier;
+    if (!this.isDry || send?.earlier) return send;
+    // An id makes a send fit to repeat, so `check` does not object to it. A test's last replay may
+    // pass sends that followed the last saved call.
+    const isSkipped = (hasId(id) && id !== inOutbox) || !command.isChecking;
     return isSkipped ? { earlier: { id: "pending" }, record() {} } : send;
   }
 

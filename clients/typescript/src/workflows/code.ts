@@ -9,6 +9,12 @@ const statementEnd = /[;{}]|(?<=[\w$)\]])(?<!\bawait)[ \t\r]*\n\s*(?=[\w$])/;
  * content of closed brackets. Each `await` or `return` becomes `@`.
  */
 export function statementBefore(code: string): string {
+  const statement = outlineOf(code).split(statementEnd).at(-1)!;
+  return statement.replace(/\b(?:await|return)\b/g, "@").replace(/\s|\?(?=\.|$)/g, "");
+}
+
+/** Removes the content of closed brackets. */
+export function outlineOf(code: string): string {
   const opened: number[] = [];
   const outline: string[] = [];
   for (const char of code) {
@@ -16,15 +22,15 @@ export function statementBefore(code: string): string {
     outline.push(char);
     if ("([{".includes(char)) opened.push(outline.length);
   }
-  const statement = outline.join("").split(statementEnd).at(-1)!;
-  return statement.replace(/\b(?:await|return)\b/g, "@").replace(/\s|\?(?=\.|$)/g, "");
+  return outline.join("");
 }
 
-/** Returns the index of the parenthesis that closes the one at `start`. */
+/** Returns the index of the parenthesis or brace that closes the one at `start`. */
 export function closingOf(code: string, start: number): number {
+  const closing = code[start] === "{" ? "}" : ")";
   for (let at = start, depth = 0; at < code.length; at++) {
-    if (code[at] === "(") depth++;
-    if (code[at] === ")" && --depth === 0) return at;
+    if (code[at] === code[start]) depth++;
+    if (code[at] === closing && --depth === 0) return at;
   }
   return code.length;
 }

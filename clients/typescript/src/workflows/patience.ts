@@ -22,6 +22,8 @@ const pollMillis = 5;
 /** How many times a test or `check` replays a job whose divergence may be due to timing. */
 export const offersTried = 3;
 
+type Verdict = "moved" | "in vain" | undefined;
+
 export interface PatienceOptions {
   timeoutMillis?: number;
   /**
@@ -78,15 +80,18 @@ export class Patience {
     return hasMoved;
   }
 
-  /** Like `waitAt`, but it waits until `hasMoved` is true. */
-  async pollAt(stall: string, millis: number, hasMoved: () => boolean): Promise<boolean> {
+  /**
+   * Like `waitAt`, but it waits until `poll` has a verdict, and reports whether it has waited at
+   * all. The verdict "in vain" counts as a timeout.
+   */
+  async pollAt(stall: string, millis: number, poll: () => Verdict): Promise<boolean> {
     if (this.#isKnown(stall)) return false;
-    for (const end = performance.now() + millis; performance.now() < end;) {
-      await sleep(pollMillis);
-      if (hasMoved()) return true;
-    }
-    this.#remember(stall, millis);
-    return false;
+    const began = performance.now();
+    let verdict: Verdict;
+    do await sleep(pollMillis);
+    while (!(verdict = poll()) && performance.now() - began < millis);
+    if (verdict !== "moved") this.#remember(stall, performance.now() - began);
+    return true;
   }
 
   /** Like `waitAt`, but always waits, even if another job has just timed out at the same calls. */

@@ -255,6 +255,9 @@ export class Session {
   restarts = 0;
   /** Counts the workflow calls that the handler has begun. */
   calls = 0;
+  endedWaits = 0;
+  /** Whether each branch was in a wait when the job was suspended, and so can only be unwinding. */
+  wasAtRest = false;
   grace: Grace | undefined;
   /**
    * Whether the workflow has a call that an earlier release has saved by default. That release sent
@@ -375,16 +378,20 @@ export class Session {
 
   /**
    * Waits for a while if `isBusy` says that a branch is doing other work, such as a query, after
-   * which it may make a call or a send. Reports whether that work has ended in time.
+   * which it may make a call or a send. Reports whether it has waited.
    */
   async awaitBranch(isBusy: (branches: Branches) => boolean): Promise<boolean> {
-    const { host, calls } = this;
+    const { host, calls, endedWaits } = this;
     if (!host || host.isDry || host.reason || !isBusy(host.branches)) return false;
-    const hasMoved = () => this.calls > calls || Boolean(host.reason) || !isBusy(host.branches);
+    const poll = () => {
+      // If a wait ends first, the branch was probably queued behind it, as in a pool.
+      if (this.endedWaits > endedWaits) return "in vain";
+      return this.calls > calls || host.reason || !isBusy(host.branches) ? "moved" : undefined;
+    };
     const patience = new Patience(this.options, 0);
     // The branch may just as well be waiting for a semaphore, and a test has little time for that.
     const millis = patience.allow(host.test ? 0 : branchMillis, true);
-    return this.waitForBroker(patience.pollAt("a busy branch", millis, hasMoved));
+    return this.waitForBroker(patience.pollAt("a busy branch", millis, poll));
   }
 
   async #untilEmpty(sets: Set<Promise<unknown>>[]): Promise<void> {

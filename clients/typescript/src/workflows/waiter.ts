@@ -92,6 +92,7 @@ export class Waiter {
     try {
       if (turn) await turn;
       const step = await this.#untilOver(saved, wait, plan);
+      this.#session.endedWaits++;
       if (before?.state !== "failed") this.#trace({ time: before?.time, ...step });
       return step;
     } finally {
@@ -231,6 +232,7 @@ export class Waiter {
         const why = `the job waits for "${steps.join('", "')}"`;
         const change: Change =
           this.#metered.size > 0 ? { action: "meter" } : { action: "suspend", steps };
+        session.wasAtRest = (session.host?.branches.count ?? 1) <= this.#open.size;
         const answer = await session.suspend(change, why, () => this.#failures.save());
         this.#resume(answer.ready ?? steps);
         await this.#untilStalled();

@@ -247,8 +247,10 @@ export class Workflow implements Calls {
    * replayed.
    */
   get interruption(): Error | undefined {
-    const { end, isOver, host } = this.#session;
-    if (!end || isOver || this.#isRestarting) return undefined;
+    const { end, isOver, host, isSuspended, wasAtRest } = this.#session;
+    // Promise.all ends the handler at the first rejection, while other branches are still unwinding.
+    const hasBranchesLeft = isSuspended && wasAtRest && Boolean(host?.branches.pending);
+    if (!end || (isOver && !hasBranchesLeft) || this.#isRestarting) return undefined;
     const abort = host?.reason?.code;
     if (abort === "JOB_CANCELLED") return undefined;
     // A failure is temporary only if its step will be retried. Any other may end the job.
