@@ -1,5 +1,6 @@
 """The Celery application of the tests. Its tasks note what they do in the file `notes`."""
 
+import atexit
 import contextlib
 import json
 import os
@@ -121,6 +122,13 @@ with contextlib.suppress(ImportError):
 @signals.worker_ready.connect
 def on_ready(sender: object, **_: object) -> None:
     note(f"ready {sender.hostname}")
+
+
+@signals.worker_ready.connect
+def break_the_stop(sender: object, **_: object) -> None:
+    if Path("fail to stop").exists():  # as after a time limit that has cut a result in two
+        sender.pool.on_stop = Mock(side_effect=EOFError)
+        atexit.register(time.sleep, 3600)
 
 
 @signals.task_received.connect

@@ -28,6 +28,20 @@ def test_a_cold_shutdown_of_gevent(site):
     assert notes()["began late"] == 2
 
 
+def test_a_worker_that_hangs_after_a_failed_stop_keeps_no_task(site):
+    Path("fail to stop").touch()
+    worker = site.worker()
+    early, late = site.send("early", "early", "gate"), site.send("late", "late", "gate")
+    until(lambda: notes()["began early"] and notes()["began late"])
+    worker.send_signal(signal.SIGTERM)
+    until(lambda: "Error on stopping Pool" in Path("w1@test.log").read_text())
+    Path("gate").touch()
+    site.worker()
+    site.drain()
+    assert worker.poll() is None
+    assert (outcome(early), outcome(late), notes()["began early"]) == ("early", "late", 1)
+
+
 @on_both
 @pytest.mark.parametrize("pool", ["prefork", "threads", "gevent"])
 def test_tasks_resume_together_after_two_kills(site, pool):

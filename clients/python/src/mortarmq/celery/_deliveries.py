@@ -110,6 +110,11 @@ class Deliveries:
         """Settle a job, unless it has an outcome already."""
         self._calls.put(partial(self._end, delivery, outcome))
 
+    def abandon(self) -> None:
+        """Release all jobs, with a delay in which the processes that still run them can end."""
+        for delivery in self.by_tag.copy().values():
+            self.end(delivery, Nack(release=True, delay="10s"))
+
     async def close(self) -> None:
         """Release the jobs that are not running. Running ones continue, as Celery may reconnect."""
         self._serve({}, 0)

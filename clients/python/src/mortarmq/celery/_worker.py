@@ -44,6 +44,7 @@ class Step(bootsteps.StartStopStep):  # type: ignore[misc]
         self._consumer, self._app, self._pool = consumer, consumer.app, consumer.pool
         self._accept = prepare_accept_content(consumer.app.conf.accept_content)
         consumer.pool.apply_async = partial(self._apply, consumer.pool.apply_async)
+        consumer.pool.stop = partial(self._stop_pool, consumer.pool.stop)
         consumer.on_decode_error = partial(_on_decode_error, consumer.on_decode_error)
         logging.getLogger("celery.worker.consumer.tasks").addFilter(_is_true_here)
         if type(self._pool).__module__ == "celery.concurrency.eventlet":
@@ -63,6 +64,15 @@ class Step(bootsteps.StartStopStep):  # type: ignore[misc]
             channel.deliveries.pool_size = lambda: most or getattr(self._pool, size)
         # Load the stored revokes after remote control has started, so that no revoke is missed.
         channel.inbox.post(partial(channel.broker.recall_revokes, self._accept, _apply_revoke))
+
+    def _stop_pool(self, stop: Callable[[], None]) -> None:
+        try:
+            stop()
+        except Exception:
+            # No task will report its end, and the process may hang while it renews their leases.
+            if channel := getattr(self, "_channel", None):
+                channel.deliveries.abandon()
+            raise
 
     def _admit(self, message: Message) -> None:
         """Pass a job's message on to Celery.
