@@ -199,6 +199,23 @@ test("a step may change a variable whose value no later code needs", async () =>
       });
       return token + errors.length;
     },
+    async destructured(_, job) {
+      let cursor = 0;
+      ({ cursor } = await job.step("page", () => {
+        cursor = 1;
+        return { cursor };
+      }));
+      return cursor;
+    },
+    async rolledBack(_, job) {
+      let tx: { rollback(): void } | undefined;
+      try {
+        return await job.step("a", () => ((tx = { rollback() {} }), 1));
+      } catch (error) {
+        tx?.rollback();
+        throw error;
+      }
+    },
     async ownMethod(_, job) {
       const table = { add: (n: number) => n };
       await job.step("a", () => table.add(1));

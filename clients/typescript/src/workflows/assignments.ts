@@ -35,8 +35,11 @@ function search(handler: string, step: string): string | undefined {
     const literal = member ? "[[{]" : "\\[";
     const isPlain = has(before, String.raw`${name}\s*=\s*(?:${literal}|new (?:Map|Set)\b)`);
     if (!isOwn || ((member || insertion) && !isPlain)) continue;
-    const isClosed = has(handler, String.raw`${name}\??\.(?:close|end|release|destroy)\(`);
-    const isReturned = has(statementBefore(before), `${name}[^(]*=`);
+    const isClosed = has(handler, String.raw`${name}\??\.(?:close|end|release|destroy|rollback)\(`);
+    const statement = statementBefore(before);
+    const isReturned =
+      has(statement, `${name}[^(]*=`) ||
+      (statement.includes("=@") && has(step, String.raw`\breturn\b[^;]*${name}`));
     if (isClosed || isReturned) continue;
     if (has(before, String.raw`\bwhile\s*\([^{;]*${name}`) || reads(after, name)) return variable;
   }

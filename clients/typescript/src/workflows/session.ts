@@ -219,9 +219,6 @@ export class Interrupted extends Suspended {
   }
 }
 
-/** Extends the base timeout of `Patience` to the five seconds that a busy branch gets. */
-const branchMillis = 4000;
-
 const noRoomCodes = new Set([
   "QUOTA_EXCEEDED",
   "STORAGE_HIGH_WATERMARK",
@@ -389,8 +386,8 @@ export class Session {
       return this.calls > calls || host.reason || !isBusy(host.branches) ? "moved" : undefined;
     };
     const patience = new Patience(this.options, 0);
-    // The branch may just as well be waiting for a semaphore, and a test has little time for that.
-    const millis = patience.allow(host.test ? 0 : branchMillis, true);
+    // Keep it short. The branch may just as well be queued behind a child that needs this slot.
+    const millis = patience.allow(0, true);
     return this.waitForBroker(patience.pollAt("a busy branch", millis, poll));
   }
 
