@@ -48,7 +48,9 @@ func (sw *scheduleWatch) noteFailure(v machine.View, job op.Origin) {
 	run := &failedRun{job: job, delivery: d.Delivery, failures: d.Charges, due: d.Due + v.Downtime()}
 	run.getsTry = d.Charges+1 < v.MaxAttempts(job.Group, job.Partition, job.Sequence) && v.Settings().Version >= feature.ExtraTries
 	switch last := sw.failed[name]; {
-	case last == nil || last.job != job || last.delivery == d.Delivery:
+	case last == nil || last.job != job:
+	case last.delivery == d.Delivery:
+		return // the worker has repeated its NACK, perhaps after an occurrence
 	case !last.isExtra && run.failures != last.failures+1:
 		sw.w.Fail(PropertyAttempts, "%v has %d failed attempts after one more than %d", job, run.failures, last.failures)
 	case last.isExtra && run.failures != last.failures:
