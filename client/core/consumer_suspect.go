@@ -32,6 +32,7 @@ type reservedSuspect struct {
 	partition *consumerPartition
 	seq       uint64
 	since     clock.Instant // when the handlers were reserved
+	announced bool          // its WORKING is queued, so a crash may count against it
 	handedOut bool
 }
 
@@ -63,7 +64,11 @@ func (p *consumerPartition) mayStart(d *queuedDelivery) bool {
 	default:
 		return len(p.unsettled) < s.opt.Handlers && p.announceWork(d)
 	}
-	return !s.isBusy() && p.announceWork(d)
+	if s.isBusy() {
+		return false
+	}
+	a.announced = true
+	return p.announceWork(d)
 }
 
 // announceWork reports whether the broker knows that a handler is about to
@@ -153,7 +158,9 @@ func (s *consumer) checkSuspect() {
 	case !a.handedOut && a.partition.owned && a.partition.canBeNext(a.seq) && !a.partition.hasLostHandler(a.seq):
 		a.partition.scheduleHandOut()
 		return
-	case a.handedOut && s.isBusy():
+	case a.announced && s.isBusy():
+		// This also applies to a suspect that a revoke has released before it
+		// could run. The broker blames it for a crash until it has the NACK.
 		return
 	}
 	*a = reservedSuspect{} // the suspect is settled, is no longer queued, or has to wait
