@@ -421,6 +421,8 @@ func (r *receiveWatch) checkEnd(x *openReceive, paused waiver.Reason) {
 		r.onHeldBack(x)
 	case r.n != r.w.leader: // the node was deposed after it had read the receive
 		r.onHeldBack(x)
+	case r.w.Waived(PropertyWorkerIdle, "an empty receive tells of the jobs that wait for a limit", r.ifOnProbation(x, checker.Job{})):
+		r.onHeldBack(x)
 	}
 }
 
