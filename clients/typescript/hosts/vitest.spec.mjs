@@ -31,7 +31,8 @@ test("a test replays each step, with fake timers", async () => {
   const app = new App();
   const order = app.task("order", {}, async (_, job) => {
     let total = 0;
-    await job.step("add", () => void (total += 7));
+    const add = (n) => (total += n); // the step's own source does not show this change
+    await job.step("add", () => void add(7));
     await job.step("mail", () => {});
     return total;
   });
