@@ -405,6 +405,9 @@ func (l *lateWatch) beforeEffects(n *simNode, reqs []net.Request, _ []disk.Reque
 	if number != l.applied.number {
 		l.appliedAt = l.mono
 	}
+	if !n.serving() {
+		l.proposedTime = 0 // log time may stand still before the node leads again
+	}
 	// The node may close the next batch as soon as it begins to apply the
 	// current one.
 	l.applied.onApplied(l.applyTurn, number)

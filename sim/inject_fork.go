@@ -32,6 +32,7 @@ func (n *simNode) substitute(span clock.Duration, c check) *twin {
 	s.slot, s.isSubstitute, s.checks = twinSlot, true, []check{c}
 	s.rand = n.rand.ForkN("substitute", uint64(n.incarnation))
 	s.upgraded, s.join = n.upgraded, n.join
+	w.model.substitutes = append(w.model.substitutes, s)
 	t := &twin{node: s}
 	w.actors.Add(t.due, t.turn)
 	w.After(span, t.quiesce)

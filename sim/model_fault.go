@@ -56,6 +56,8 @@ type faultModel struct {
 	damageNamed bool
 	refused     string // why the node has permanently refused to run, or ""
 	lossWaived  bool   // something was lost that the node cannot have noticed
+
+	substitutes []*simNode // the machines that have run in the place of a node
 }
 
 // onFailedRequest records that a write or sync is set up to fail.
@@ -228,12 +230,14 @@ func (m *faultModel) allowsExit(n *simNode, e *node.Exit) bool {
 
 // wasLeftBehind reports whether n is not a member, and the log's format version
 // has been raised above the version to which n is pinned. Such a node exits
-// when it learns of the new version.
+// when it learns of the new version. No node is a member of the cluster that a
+// substitute, such as a promoted standby, has formed on its own.
 func (m *faultModel) wasLeftBehind(n *simNode) bool {
 	isNewer := func(o *simNode) bool {
 		return o.process != nil && o.process.Machine().View().Settings().Version > n.binaryVersion()
 	}
-	return !m.w.members.current().Node(n.id).Role.IsMember() && slices.ContainsFunc(m.w.machines, isNewer)
+	isMember := m.w.members.current().Node(n.id).Role.IsMember()
+	return !isMember && slices.ContainsFunc(m.w.machines, isNewer) || slices.ContainsFunc(m.substitutes, isNewer)
 }
 
 // waivesExit reports whether one of the faults so far can explain an exit. A

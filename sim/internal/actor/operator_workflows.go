@@ -54,6 +54,7 @@ type workflowOperator struct {
 	changes      []query.Query
 	asked        query.Query // the last query sent; its ID is set to 0 by the response
 	term         int         // Node.Term of the node that got the query
+	withoutRoom  []string    // the deleted queues that cannot be made again
 	refusals     int         // how often changes[0] has been rejected
 	tree         []deadChild // the dead children that the retry in asked must redrive
 	unsure       bool        // a change has failed, and may still be applied
@@ -324,7 +325,7 @@ func (k *workflowOperator) send() {
 	}
 	v := n.Process().Machine().View()
 	for i, queue := range k.makes {
-		if _, ok := v.GroupByName([]byte(wire.DefaultGroupName(queue))); !ok {
+		if _, ok := v.GroupByName([]byte(wire.DefaultGroupName(queue))); !ok && !slices.Contains(k.withoutRoom, queue) {
 			k.ask(n, query.New(operator.Configure{Configuration: *workflowQueue(i)}))
 			return
 		}
@@ -374,7 +375,14 @@ func (k *workflowOperator) takeAnswer(a *query.Reply) {
 	} else {
 		k.unsure = true
 	}
-	if is[operator.Configure](q) {
+	if c, ok := q.Request.(operator.Configure); ok {
+		// Other groups may have taken what a deleted queue has freed, and after
+		// the fault phase nobody deletes them.
+		isFull := k.w.Quiesced && a.Code == wire.CodeQuotaExceeded && k.w.Plan.Knob("groups_bytes") < 1<<20
+		if k.w.Waived(PropertySpace, "a deleted queue of workflows is made again", waiver.When(isFull, "groups have used up their memory")) {
+			k.w.Coverage.Reach("sim.workflow_queue_refused")
+			k.withoutRoom = append(k.withoutRoom, c.Configuration.Topic)
+		}
 		return
 	}
 	isEarly := a.Code == wire.CodeUnknownTopic && of.Topic == hookQueue
