@@ -31,20 +31,20 @@ type room struct {
 
 // A package belongs to the room with the longest matching path.
 var rooms = []room{
-	{path: "broker", may: []string{"client", "disk/memorydisk", "net/pipe", "node/config", "node/server"}},
+	{path: "broker", may: []string{"client", "disk/memorydisk", "net/pipe", "node/config", "server"}},
 	{path: "checker", may: []string{"wire", "github.com/anishathalye/porcupine"}},
 	{path: "client", may: []string{
-		"clock/...", "internal/boundedjson", "internal/rarelog", "internal/roomwait", "internal/running", "internal/unexported",
+		"clock/...", "internal/boundedjson", "internal/rarelog", "internal/roomwait", "internal/taskcontext", "internal/unexported",
 		"net", "net/hostport", "net/tcp", "wire/...",
 		"go.opentelemetry.io/otel/propagation",
 	}},
-	{path: "client/admin", may: []string{"client", "internal/running", "internal/unexported", "net/hostport", "wire/..."}},
+	{path: "client/admin", may: []string{"client", "internal/taskcontext", "internal/unexported", "net/hostport", "wire/..."}},
 	{path: "client/core", det: true, may: []string{"clock", "fault", "net", "wire", "wire/lineage", "wire/multireceive", "wire/reason"}},
 	{path: "client/internal/testnode", may: []string{"clock", "net", "node/...", "sim/simdisk", "wire"}},
 	{path: "client/task", may: []string{"client", "client/core", "internal/...", "wire/...", "go.opentelemetry.io/otel/..."}},
 	{path: "client/task/tasktest", may: []string{
 		"client", "client/task", "client/task/internal/wildcard", "disk", "disk/memorydisk", "internal/...", "net", "net/pipe", "node/config",
-		"node/server", "wire/...",
+		"server", "wire/...",
 	}},
 	{path: "clock", det: true},
 	{path: "clock/osclock", may: []string{"clock"}},
@@ -61,10 +61,9 @@ var rooms = []room{
 	{path: "fault", det: true, may: []string{"github.com/pingcap/failpoint"}},
 	{path: "gateway", may: []string{
 		"client", "client/admin", "internal/...", "net/connlimit", "node/access", "node/access/audit", "node/access/authn", "node/access/caller",
-		"node/access/rebinding", "node/access/signing", "node/access/streamurl", "node/cluster/membership", "node/cluster/standing",
+		"node/access/rebinding", "node/access/signing", "node/access/streamurl", "node/cluster/membership", "node/cluster/nodestatus",
 		"node/machine/workflows/action", "wire/...", "github.com/prometheus/client_golang/...", "golang.org/x/sys/unix",
 	}},
-	{path: "gateway/sqsid", may: []string{"wire"}},
 	{path: "internal/batchitem", may: []string{"client", "internal/boundedjson", "wire", "wire/api", "wire/joboption/..."}},
 	{path: "internal/boundedjson", may: []string{"internal/jsonstring", "internal/units"}},
 	{path: "internal/calendar", may: []string{"clock", "github.com/netresearch/go-cron"}},
@@ -72,18 +71,18 @@ var rooms = []room{
 	{path: "internal/container", det: true, may: []string{"clock"}},
 	{path: "internal/errorline", det: true},
 	{path: "internal/jsonstring"},
+	{path: "internal/keyword"},
 	{path: "internal/rarelog"},
 	{path: "internal/roomwait"},
-	{path: "internal/running", may: []string{"wire/api"}},
 	{path: "internal/shellword", det: true},
 	{path: "internal/site"},
+	{path: "internal/taskcontext", may: []string{"wire/api"}},
 	{path: "internal/testbroker", may: []string{"client", "node", "node/driver", "node/store"}},
 	{path: "internal/testkit", may: []string{"internal/testtime", "golang.org/x/sys/unix"}},
 	{path: "internal/testtime", may: []string{"pgregory.net/rapid"}},
 	{path: "internal/textfile", may: []string{"github.com/tailscale/hujson", "golang.org/x/text/..."}},
 	{path: "internal/unexported", det: true},
 	{path: "internal/units"},
-	{path: "internal/word"},
 	{path: "net", det: true},
 	{path: "net/acked", may: []string{"golang.org/x/sys/unix"}},
 	{path: "net/connlimit"},
@@ -104,7 +103,7 @@ var rooms = []room{
 	{path: "node/access/signing", det: true},
 	{path: "node/access/streamurl", may: []string{"node/access/signing", "golang.org/x/crypto/chacha20poly1305"}},
 	{path: "node/admin", may: []string{
-		"clock", "gateway/sqsid", "internal/...", "net/connlimit", "net/neterrno", "net/tcp", "node/...", "wire/...",
+		"clock", "internal/...", "net/connlimit", "net/neterrno", "net/tcp", "node/...", "wire/...",
 		"github.com/klauspost/compress/gzip", "github.com/prometheus/client_golang/...", "github.com/prometheus/common/expfmt",
 	}},
 	{path: "node/admin/console"},
@@ -126,7 +125,7 @@ var rooms = []room{
 		"clock", "disk", "fault", "node/catchup", "node/cluster/membership", "node/cluster/quorum", "node/format", "node/format/feature",
 		"node/internal/host", "node/op", "node/query/inspect", "node/replica", "node/store", "node/store/inflight", "node/store/segment",
 	}},
-	{path: "node/cluster/standing", may: []string{"node/cluster/membership", "wire/lineage"}},
+	{path: "node/cluster/nodestatus", may: []string{"node/cluster/membership", "wire/lineage"}},
 	{path: "node/config", may: []string{"internal/...", "node/...", "wire", "wire/permission", "github.com/spf13/pflag"}},
 	{path: "node/driver", may: []string{"clock/...", "disk/...", "internal/...", "net/...", "node/...", "wire", "wire/lineage"}},
 	{path: "node/format", det: true, may: []string{"node/cluster/membership", "node/op", "wire", "wire/joboption"}},
@@ -162,7 +161,7 @@ var rooms = []room{
 		"clock", "node/format", "node/format/feature", "node/internal/host", "node/machine", "node/machine/hidden", "node/machine/workflows", "node/op",
 		"node/query/inspect", "node/session", "node/store/segment", "node/work", "wire",
 	}},
-	{path: "node/maintenance/keeper", det: true, may: []string{
+	{path: "node/maintenance/historytrim", det: true, may: []string{
 		"clock", "node/internal/host", "node/machine", "node/machine/history", "node/maintenance/tenants", "node/op", "node/session", "node/work",
 		"wire",
 	}},
@@ -202,7 +201,6 @@ var rooms = []room{
 		"wire/joboption",
 	}},
 	{path: "node/replica", det: true, may: []string{"clock", "fault", "node/cluster/membership", "node/cluster/quorum", "node/op"}},
-	{path: "node/server", may: []string{"client", "clock", "disk", "gateway", "net", "net/neterrno", "net/pipe", "net/tcp", "node/..."}},
 	{path: "node/session", det: true, may: []string{
 		"clock", "fault", "internal/container", "internal/errorline", "net", "node/access", "node/cluster/membership", "node/cluster/quorum", "node/format",
 		"node/format/feature", "node/internal/invariant", "node/machine", "node/machine/hidden", "node/machine/history", "node/machine/limits",
@@ -217,6 +215,7 @@ var rooms = []room{
 	}},
 	{path: "node/work", det: true},
 	{path: "scenarios", may: []string{"sim/..."}},
+	{path: "server", may: []string{"client", "clock", "disk", "gateway", "net", "net/neterrno", "net/pipe", "net/tcp", "node/..."}},
 	{path: "sim", det: true, may: []string{
 		"checker", "client/core", "clock", "disk", "fault", "internal/calendar", "internal/container", "internal/unexported", "internal/units", "net",
 		"node/...", "wire", "wire/api", "wire/joboption", "wire/msgtrans", "wire/multireceive", "wire/nodeid",
@@ -225,7 +224,7 @@ var rooms = []room{
 		"checker", "client/core", "clock", "internal/unexported", "net", "node/...", "sim/internal/...", "sim/plan", "sim/prng", "sim/queue",
 		"sim/simnet", "wire", "wire/api", "wire/joboption", "wire/multireceive", "wire/permission", "wire/reason",
 	}},
-	{path: "sim/internal/small", det: true, may: []string{
+	{path: "sim/internal/machinesim", det: true, may: []string{
 		"clock", "node/format", "node/format/feature", "node/machine", "node/machine/workflows", "node/machine/workflows/action", "node/op",
 		"sim/internal/...", "sim/prng", "wire", "wire/joboption",
 	}},
@@ -243,13 +242,14 @@ var rooms = []room{
 	{path: "wire/api"},
 	{path: "wire/endpoint", may: []string{"wire/..."}},
 	{path: "wire/joboption", det: true, may: []string{"internal/units", "wire", "wire/api"}},
-	{path: "wire/joboption/optiontext", may: []string{"client", "internal/units", "internal/word", "wire", "wire/joboption"}},
+	{path: "wire/joboption/optiontext", may: []string{"client", "internal/units", "internal/keyword", "wire", "wire/joboption"}},
 	{path: "wire/lineage", det: true},
 	{path: "wire/msgtrans", det: true, may: []string{"github.com/klauspost/compress/..."}},
 	{path: "wire/multireceive", det: true, may: []string{"wire"}},
 	{path: "wire/nodeid", det: true},
 	{path: "wire/permission", det: true},
 	{path: "wire/reason", det: true, may: []string{"wire"}},
+	{path: "wire/sqsid", may: []string{"wire"}},
 	{path: "wire/workflow", may: []string{"wire", "wire/api"}},
 }
 

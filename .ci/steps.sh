@@ -100,8 +100,8 @@ step_lint_scripts() {
   from_apt shellcheck
   shellcheck .ci/* bench/install-peers deploy/publish deploy/server/{build,compile,launcher,licenses,version}
 
-  go run github.com/rhysd/actionlint/cmd/actionlint@v1.7.12 .github/workflows/*.yml docs/design/ci/farm-workflow.yml
-  go run github.com/google/yamlfmt/cmd/yamlfmt@v0.21.0 -dry -quiet docs/design/ci/farm-job.yml # fails unless it is YAML
+  go run github.com/rhysd/actionlint/cmd/actionlint@v1.7.12 .github/workflows/*.yml docs/contributing/campaign/farm-workflow.yml
+  go run github.com/google/yamlfmt/cmd/yamlfmt@v0.21.0 -dry -quiet docs/contributing/campaign/farm-job.yml # fails unless it is YAML
 
   from_apt npm
   local js=${XDG_CACHE_HOME:-$HOME/.cache}/mortarmq-console
@@ -132,7 +132,7 @@ step_crash() { go test ./cmd/mortarmqd -run TestKill -count=1 -crash.kills 8 -cr
 
 step_libraries() { .ci/clients libraries; }
 
-step_combined() { .ci/clients combined; }
+step_random_apps() { .ci/clients random_apps; }
 
 step_determinism() {
   sim --check-determinism --seeds 1..20 | grep -v ^deterministic
@@ -239,7 +239,7 @@ step_nightly_tests() {
 
 step_nightly_clients() { .ci/clients nightly; }
 
-step_nightly_combined() { .ci/clients combined_full; }
+step_nightly_random_apps() { .ci/clients random_apps_full; }
 
 step_nightly_deploy() { .ci/deploy nightly; }
 

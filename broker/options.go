@@ -12,7 +12,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/disk/memorydisk"
 	"github.com/mortarmq/mortarmq/node/config"
-	"github.com/mortarmq/mortarmq/node/server"
+	"github.com/mortarmq/mortarmq/server"
 )
 
 // Options configure a Broker. Either Dir or InMemory must be set.

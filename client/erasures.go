@@ -3,7 +3,7 @@ package client
 import (
 	"context"
 
-	"github.com/mortarmq/mortarmq/internal/running"
+	"github.com/mortarmq/mortarmq/internal/taskcontext"
 	"github.com/mortarmq/mortarmq/wire/api"
 	"github.com/mortarmq/mortarmq/wire/endpoint"
 )
@@ -13,12 +13,12 @@ import (
 // returns, no matching job starts any more. Use WaitErasure to learn when no
 // file has the content. It fails in a task whose own job it would erase.
 func (c *Client) Erase(ctx context.Context, spec api.ErasureSpec) (api.Erasure, error) {
-	return call(ctx, c, endpoint.Erase, endpoint.ErasureArgs(running.WithCaller(ctx, spec)))
+	return call(ctx, c, endpoint.Erase, endpoint.ErasureArgs(taskcontext.WithCaller(ctx, spec)))
 }
 
 // PlanErasure counts what Erase would remove, and changes nothing.
 func (c *Client) PlanErasure(ctx context.Context, spec api.ErasureSpec) (api.ErasurePlan, error) {
-	return call(ctx, c, endpoint.PlanErasure, endpoint.ErasureArgs(running.WithCaller(ctx, spec)))
+	return call(ctx, c, endpoint.PlanErasure, endpoint.ErasureArgs(taskcontext.WithCaller(ctx, spec)))
 }
 
 // Erasure returns the status of an erasure.

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/running"
+	"github.com/mortarmq/mortarmq/internal/taskcontext"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 	"github.com/mortarmq/mortarmq/wire/endpoint"
@@ -86,7 +86,7 @@ func (c *Client) SetSchedule(ctx context.Context, queue, name string, s Schedule
 	if _, err := joboption.Encode(s.options()); err != nil {
 		return api.ScheduleSet{}, &Error{Code: wire.CodeMalformedPayload, Message: err.Error()}
 	}
-	return call(ctx, c, endpoint.SetSchedule, endpoint.At(queue, name).WithBody(running.WithStamp(ctx, s.spec())))
+	return call(ctx, c, endpoint.SetSchedule, endpoint.At(queue, name).WithBody(taskcontext.WithStamp(ctx, s.spec())))
 }
 
 // Schedule describes a schedule, with its next five times and its last job. If

@@ -15,7 +15,7 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/internal/testbroker"
 	"github.com/mortarmq/mortarmq/node/access/audit"
-	"github.com/mortarmq/mortarmq/node/server"
+	"github.com/mortarmq/mortarmq/server"
 	"github.com/mortarmq/mortarmq/wire/endpoint"
 )
 

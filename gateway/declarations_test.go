@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/node/server"
+	"github.com/mortarmq/mortarmq/server"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 

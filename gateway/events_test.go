@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/node/server"
+	"github.com/mortarmq/mortarmq/server"
 )
 
 // events returns a function that reads the next event of a stream.

@@ -23,7 +23,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/access/audit"
 	"github.com/mortarmq/mortarmq/node/access/authn"
 	"github.com/mortarmq/mortarmq/node/access/signing"
-	"github.com/mortarmq/mortarmq/node/cluster/standing"
+	"github.com/mortarmq/mortarmq/node/cluster/nodestatus"
 )
 
 const (
@@ -107,11 +107,11 @@ type Options struct {
 	// SigningKey returns this node's current key for the signed URLs of
 	// streams. If it is nil, no signed URL is valid.
 	SigningKey func(context.Context) (signing.Key, error)
-	// Standing reports the node's lineage (the id of its data's history), and
+	// NodeStatus reports the node's lineage (the id of its data's history), and
 	// whether the node is detached: removed from its cluster or cut off from
-	// it, so that callers must use another node. If Standing is nil, the
+	// it, so that callers must use another node. If NodeStatus is nil, the
 	// lineage is unknown and the node is never detached.
-	Standing *standing.Board
+	NodeStatus *nodestatus.Board
 }
 
 // Server is the HTTP port.
@@ -152,7 +152,7 @@ func Serve(l *stdnet.TCPListener, o Options) *Server { return serveOn(l, o) }
 // serveOn is Serve for any listener, so that tests in virtual time can pass one
 // without sockets.
 func serveOn(l stdnet.Listener, o Options) *Server {
-	o.Standing = cmp.Or(o.Standing, standing.NewBoard())
+	o.NodeStatus = cmp.Or(o.NodeStatus, nodestatus.NewBoard())
 	o.Audit = cmp.Or(o.Audit, audit.To(o.Log))
 	s := &Server{options: o, service: service.New(service.Options{Network: o.Network, Admin: o.Admin, Timeout: o.Hold, MaxWaits: o.MaxWaits, Audit: o.Audit})}
 	s.sqs.StoreUnenforced = o.SQSStoreUnenforced
@@ -272,7 +272,7 @@ func (s *Server) serve(w http.ResponseWriter, in *http.Request) {
 	if id.Login != nil {
 		r.Caller.User = id.Login.User
 	}
-	release, f := s.checkStanding(r)
+	release, f := s.checkNodeStatus(r)
 	if f != nil {
 		r.SkipBody()
 		a.Refuse(r, f)

@@ -27,7 +27,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/config"
-	"github.com/mortarmq/mortarmq/node/server"
+	"github.com/mortarmq/mortarmq/server"
 )
 
 // shortTimeout is for tests that wait until a request's time is over. Their

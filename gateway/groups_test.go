@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/internal/testtime"
-	"github.com/mortarmq/mortarmq/node/server"
+	"github.com/mortarmq/mortarmq/server"
 )
 
 const billing = "/v1/topics/orders/groups/orders%2Fbilling"

@@ -17,7 +17,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/gateway"
-	"github.com/mortarmq/mortarmq/node/server"
+	"github.com/mortarmq/mortarmq/server"
 )
 
 // use is a request of either API. Its rights are all needed; none stands for

@@ -25,7 +25,7 @@ import (
 	"github.com/mortarmq/mortarmq/internal/testkit"
 	"github.com/mortarmq/mortarmq/internal/testtime"
 	"github.com/mortarmq/mortarmq/node/config"
-	"github.com/mortarmq/mortarmq/node/server"
+	"github.com/mortarmq/mortarmq/server"
 )
 
 func TestMain(m *testing.M) {

@@ -20,7 +20,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/access/authn"
 	"github.com/mortarmq/mortarmq/node/access/authn/testissuer"
 	"github.com/mortarmq/mortarmq/node/backup"
-	"github.com/mortarmq/mortarmq/node/server"
+	"github.com/mortarmq/mortarmq/server"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 

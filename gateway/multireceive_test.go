@@ -8,7 +8,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/mortarmq/mortarmq/node/server"
+	"github.com/mortarmq/mortarmq/server"
 )
 
 // queuesOf returns the field that names the default groups of some topics.

@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/mortarmq/mortarmq/node/access/authn/testissuer"
-	"github.com/mortarmq/mortarmq/node/server"
+	"github.com/mortarmq/mortarmq/server"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 

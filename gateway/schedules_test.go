@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mortarmq/mortarmq/node/server"
+	"github.com/mortarmq/mortarmq/server"
 )
 
 const nightly = "/v1/topics/q/schedules/nightly"

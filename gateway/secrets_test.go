@@ -17,7 +17,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/internal/testbroker"
 	"github.com/mortarmq/mortarmq/internal/testtime"
-	"github.com/mortarmq/mortarmq/node/server"
+	"github.com/mortarmq/mortarmq/server"
 )
 
 // A marker stands for one kind of what publishers and workers write.

@@ -51,7 +51,7 @@ func (s *Server) serveSigned(r *httpio.Request) {
 	if answerPreflight(r) {
 		return
 	}
-	release, f := s.checkStanding(r)
+	release, f := s.checkNodeStatus(r)
 	if f != nil {
 		s.own.RefuseSigned(r, f)
 		return

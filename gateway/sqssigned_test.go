@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/node/access"
-	"github.com/mortarmq/mortarmq/node/server"
+	"github.com/mortarmq/mortarmq/server"
 )
 
 // signed posts a form that a key has signed.

@@ -21,7 +21,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/access/streamurl"
 	"github.com/mortarmq/mortarmq/node/query/inspect"
 	"github.com/mortarmq/mortarmq/node/query/querier"
-	"github.com/mortarmq/mortarmq/node/server"
+	"github.com/mortarmq/mortarmq/server"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 

@@ -183,7 +183,7 @@ func (n *Node) reportOutcome(h *op.Header, res *machine.Result) {
 	case ref.Kind == host.RefSchedule:
 		n.scheduler.OnOutcome(res)
 	case ref.Kind == host.RefHistory:
-		n.keeper.OnOutcome()
+		n.trimmer.OnOutcome()
 	case ref.Kind == host.RefErase:
 		n.eraser.OnOutcome(res)
 	}

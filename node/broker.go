@@ -52,7 +52,7 @@ func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 		}
 	}
 	if needsRoom(o) && !b.fitsDisk(o) {
-		if n.keeper.GiveWay() {
+		if n.trimmer.GiveWay() {
 			return wire.CodeBackpressure // job history is about to free space, and clients retry on this code
 		}
 		n.config.Coverage.Reach("node.no_room")
@@ -86,7 +86,7 @@ func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 	case op.KindDeal:
 		n.meters.observeDispatch(n, o)
 	default:
-		n.keeper.OnProposed(o)
+		n.trimmer.OnProposed(o)
 	}
 	return wire.CodeOK
 }

@@ -9,7 +9,7 @@ import (
 )
 
 // eraserHost adapts Node to the interface eraser.Host.
-type eraserHost struct{ keeperHost }
+type eraserHost struct{ trimmerHost }
 
 func (h eraserHost) JobTag(t op.TopicID) wire.JobTag { return h.sessions.JobTag(t) }
 

@@ -4,17 +4,17 @@ import (
 	"cmp"
 
 	"github.com/mortarmq/mortarmq/node/format"
-	"github.com/mortarmq/mortarmq/node/maintenance/keeper"
+	"github.com/mortarmq/mortarmq/node/maintenance/historytrim"
 	"github.com/mortarmq/mortarmq/node/maintenance/tenants"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/store/segment"
 )
 
-// keeperHost adapts Node to the interface keeper.Host.
-type keeperHost struct{ operatorHost }
+// trimmerHost adapts Node to the interface historytrim.Host.
+type trimmerHost struct{ operatorHost }
 
-func keeperConfig(c *Config, kept keptKeys) keeper.Config {
-	return keeper.Config{
+func trimmerConfig(c *Config, kept keptKeys) historytrim.Config {
+	return historytrim.Config{
 		Millis:       kept.defaults.Value(op.SettingHistory),
 		KeepsSteps:   kept.defaults.Value(op.SettingHistorySteps) != 0,
 		KeepsDefault: c.RetentionPausedBy != "",
@@ -27,17 +27,17 @@ func keeperConfig(c *Config, kept keptKeys) keeper.Config {
 	}
 }
 
-func (h keeperHost) Accepts() bool { return h.Node.Accepts() && !h.drain.active }
+func (h trimmerHost) Accepts() bool { return h.Node.Accepts() && !h.drain.active }
 
-func (h keeperHost) Space() (room, total int64) {
+func (h trimmerHost) Space() (room, total int64) {
 	return h.space.roomForPublishes(h.Node), h.space.total
 }
 
-func (h keeperHost) Tenants() *tenants.Accounts { return h.tenants }
+func (h trimmerHost) Tenants() *tenants.Accounts { return h.tenants }
 
-func (h keeperHost) Damaged(t op.TopicID, p op.PartitionID) bool { return h.repairs.Damaged(t, p) }
+func (h trimmerHost) Damaged(t op.TopicID, p op.PartitionID) bool { return h.repairs.Damaged(t, p) }
 
-func (h keeperHost) BytesFrom(t op.TopicID, first op.Sequence) (bytes int64, pending bool) {
+func (h trimmerHost) BytesFrom(t op.TopicID, first op.Sequence) (bytes int64, pending bool) {
 	rec, status := h.store.ReadFor(segment.ForChange, t, op.HistoryPartition, first)
 	if status == segment.Pending {
 		return 0, true
@@ -60,6 +60,6 @@ func (n *Node) storeHistory() {
 		bytes += int64(format.RecordHeaderSize + len(r.Value))
 	}
 	if n.applying.own {
-		n.keeper.OnApplied(&n.op, bytes)
+		n.trimmer.OnApplied(&n.op, bytes)
 	}
 }

@@ -84,7 +84,7 @@ func (n *Node) beginKeeping() {
 	}
 	n.sessions.SetWorkflowsMaxBytes(k.workflowBytes)
 	n.retention.SetDefaults(k.defaults)
-	n.keeper.BeginEpoch(keeperConfig(&n.config, k))
+	n.trimmer.BeginEpoch(trimmerConfig(&n.config, k))
 	if record := k.record(); record != n.view.KeptKeys() {
 		n.proposeOwn(&op.Op{Kind: op.KindKeep, KeptKeys: &record})
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/internal/host"
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/maintenance/eraser"
-	"github.com/mortarmq/mortarmq/node/maintenance/keeper"
+	"github.com/mortarmq/mortarmq/node/maintenance/historytrim"
 	"github.com/mortarmq/mortarmq/node/maintenance/retention"
 	"github.com/mortarmq/mortarmq/node/maintenance/scheduler"
 	"github.com/mortarmq/mortarmq/node/maintenance/tenants"
@@ -39,7 +39,7 @@ type Node struct {
 	sessions  *session.Sessions
 	inspector *inspect.Inspector
 	retention *retention.Planner
-	keeper    *keeper.Keeper
+	trimmer   *historytrim.Trimmer
 	eraser    *eraser.Eraser
 	tenants   *tenants.Accounts
 	scheduler *scheduler.Scheduler
@@ -121,8 +121,8 @@ func New(c Config) (*Node, error) {
 	n.retention = retention.New(n.view, retentionHost{n}, c.Retention)
 	n.retention.SetEraseWithin(c.Store.EraseWithin)
 	n.retention.SetMemory(cmp.Or(c.Store.TailBytesMax, segment.DefaultTailBytesMax))
-	n.keeper = keeper.New(keeperHost{operatorHost{nodeHost{n}}})
-	n.eraser = eraser.New(eraserHost{keeperHost{operatorHost{nodeHost{n}}}})
+	n.trimmer = historytrim.New(trimmerHost{operatorHost{nodeHost{n}}})
+	n.eraser = eraser.New(eraserHost{trimmerHost{operatorHost{nodeHost{n}}}})
 	n.scheduler = scheduler.New(operatorHost{nodeHost{n}}, c.Calendar)
 	return n, nil
 }
@@ -171,7 +171,7 @@ func (n *Node) Turn(now clock.Reading, in []Input, out *Effects) {
 	if n.Ready() {
 		n.tenants.Tick(now.Mono)
 	}
-	n.keeper.Tick()
+	n.trimmer.Tick()
 	n.retention.Tick(now)
 	n.eraser.Tick()
 
@@ -304,7 +304,7 @@ func (n *Node) endTurn() {
 	more = n.machine.Sweep() || more
 
 	out.Disk = n.store.Take(out.Disk)
-	out.Deadline = min(n.store.NextDeadline(), n.sessions.NextDeadline(), n.queries.Deadline(), n.keeper.Deadline(), n.eraser.Deadline())
+	out.Deadline = min(n.store.NextDeadline(), n.sessions.NextDeadline(), n.queries.Deadline(), n.trimmer.Deadline(), n.eraser.Deadline())
 	out.Deadline = min(out.Deadline, n.replica.NextDeadline(), n.cluster.Deadline(), n.retention.Deadline(), n.scheduler.Deadline())
 	if n.Ready() {
 		out.Deadline = min(out.Deadline, max(n.now.Mono, n.tenants.Deadline()))

@@ -33,9 +33,9 @@ func (n *Node) Routes() Routes { return Routes(n.cluster.Routes()) }
 // they have announced. The list is never modified.
 func (n *Node) Linked() []membership.Node { return n.cluster.Linked() }
 
-// Standing returns the lineage (the id of the history) of the node's data,
+// NodeStatus returns the lineage (the id of the history) of the node's data,
 // which is zero while it is unknown. It also returns whether the node is
 // detached from its cluster, so that clients should use another node.
-func (n *Node) Standing() (lineage.Info, membership.Detachment) {
+func (n *Node) NodeStatus() (lineage.Info, membership.Detachment) {
 	return n.lineage, n.cluster.Detachment()
 }

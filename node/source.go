@@ -86,7 +86,7 @@ func (s source) Measure(out *inspect.Stats) {
 	out.FlushMicros, out.BatchBytes, out.EntryOps, out.E2EMillis = m.flush, m.batchBytes, m.entryOps, m.e2e
 	out.JobWaits, out.ResultsDropped = n.queries.Waits(), m.resultsDropped
 	out.ChunksDropped = m.chunksDropped
-	out.HistoryTrims = n.keeper.EarlyTrims()
+	out.HistoryTrims = n.trimmer.EarlyTrims()
 	out.TurnEntriesMax = m.turnEntriesMax
 	out.Latency, out.LatencyCount = m.latency.quantiles(n.now.Mono, [3]uint64{500, 900, 990})
 	out.Journal = inspect.JournalStats{

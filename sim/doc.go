@@ -46,7 +46,8 @@
 // recorded from the frames that the nodes receive and send (check_receive.go).
 //
 // A plan with the knob machine has no nodes and no clients. Package
-// internal/small drives one state machine under the same models (machine.go).
+// internal/machinesim drives one state machine under the same models
+// (machine.go).
 //
 // The fault model (model_fault.go) says which faults the node must survive.
 // After a fault beyond the model, the node may refuse to continue, provided

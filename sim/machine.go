@@ -6,7 +6,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
-	"github.com/mortarmq/mortarmq/sim/internal/small"
+	"github.com/mortarmq/mortarmq/sim/internal/machinesim"
 	"github.com/mortarmq/mortarmq/sim/internal/stage"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -21,7 +21,7 @@ const checkEvery = 16
 const retirementsMax = 20
 
 // machineRun is a run of the small simulator: a world without nodes, whose
-// models follow one state machine. It implements small.Models.
+// models follow one state machine. It implements machinesim.Models.
 type machineRun struct {
 	*world
 	machine *machine.Machine
@@ -35,7 +35,7 @@ func runMachine(w *world) *Result {
 	w.checkpoints.started(w.leader)
 	w.jobHistory.started(w.leader)
 
-	v, leader := r.machine.View(), small.New(w.Stage, r.machine, r, w.actors.ModelledQueues())
+	v, leader := r.machine.View(), machinesim.New(w.Stage, r.machine, r, w.actors.ModelledQueues())
 	w.Guard("the state machine", func() {
 		leader.Play()
 		w.jobHistory.compareAll(w, v, r.events)

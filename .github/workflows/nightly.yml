@@ -12,7 +12,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [go, libraries, combined, packages, services]
+        part: [go, libraries, random_apps, packages, services]
     runs-on: ubuntu-24.04
     timeout-minutes: 90 # twice a part's budget, because the caches may be cold
     steps:

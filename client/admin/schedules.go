@@ -3,7 +3,7 @@ package admin
 import (
 	"context"
 
-	"github.com/mortarmq/mortarmq/internal/running"
+	"github.com/mortarmq/mortarmq/internal/taskcontext"
 	"github.com/mortarmq/mortarmq/wire/api"
 	"github.com/mortarmq/mortarmq/wire/endpoint"
 )
@@ -11,7 +11,7 @@ import (
 // SetSchedule creates or replaces a schedule of a queue. A schedule whose times
 // are unchanged keeps its next time, and a paused one stays paused.
 func (c *Client) SetSchedule(ctx context.Context, queue, name string, spec api.ScheduleSpec) (api.ScheduleSet, error) {
-	return call(ctx, c, endpoint.SetSchedule, endpoint.At(queue, name).WithBody(running.WithStamp(ctx, spec)))
+	return call(ctx, c, endpoint.SetSchedule, endpoint.At(queue, name).WithBody(taskcontext.WithStamp(ctx, spec)))
 }
 
 // Schedule describes a schedule.

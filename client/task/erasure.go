@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/internal/running"
+	"github.com/mortarmq/mortarmq/internal/taskcontext"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
@@ -24,7 +24,7 @@ type provenance struct {
 	isOver atomic.Bool
 }
 
-type provenanceKey = running.ProvenanceKey
+type provenanceKey = taskcontext.ProvenanceKey
 
 // publishingFor returns a context whose publishes are marked as those of d,
 // until end is called.

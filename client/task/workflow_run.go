@@ -14,7 +14,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/task/internal/replay"
-	"github.com/mortarmq/mortarmq/internal/running"
+	"github.com/mortarmq/mortarmq/internal/taskcontext"
 	"github.com/mortarmq/mortarmq/internal/unexported"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -166,7 +166,7 @@ type call struct {
 }
 
 type (
-	runKey      = running.Key
+	runKey      = taskcontext.Key
 	meteredKey  struct{} // in the context of a metered step's function
 	stepCallKey struct{} // has the *stepCall in the context of a step's function
 	stepKey     struct{} // has the step's name in the context of a step's function

@@ -17,7 +17,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/cmd/internal/version"
 	"github.com/mortarmq/mortarmq/node/config"
-	"github.com/mortarmq/mortarmq/node/server"
+	"github.com/mortarmq/mortarmq/server"
 )
 
 // Main holds the arguments, streams and signals for one run of mortarmqd, so

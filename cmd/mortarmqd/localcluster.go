@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/node/config"
-	"github.com/mortarmq/mortarmq/node/server"
+	"github.com/mortarmq/mortarmq/server"
 )
 
 // restartAfter is how long --local-cluster waits before it restarts a node that

@@ -18,7 +18,7 @@ import (
 	"github.com/mortarmq/mortarmq/disk"
 	"github.com/mortarmq/mortarmq/disk/osdisk"
 	"github.com/mortarmq/mortarmq/node/config"
-	"github.com/mortarmq/mortarmq/node/server"
+	"github.com/mortarmq/mortarmq/server"
 )
 
 const (

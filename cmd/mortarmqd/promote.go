@@ -10,7 +10,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/cmd/internal/terminal"
 	"github.com/mortarmq/mortarmq/node/config"
-	"github.com/mortarmq/mortarmq/node/server"
+	"github.com/mortarmq/mortarmq/server"
 )
 
 // promote implements mortarmqd promote, which promotes a standby node. On a

@@ -14,7 +14,7 @@ import (
 
 	wire "github.com/mortarmq/mortarmq/wire/msgtrans"
 
-	"github.com/mortarmq/mortarmq/internal/word"
+	"github.com/mortarmq/mortarmq/internal/keyword"
 )
 
 // loopBytesMax is how many bytes every transport can buffer without blocking
@@ -44,7 +44,7 @@ func bench(ctx context.Context, args []string, out io.Writer) error {
 		return err
 	}
 	for i, t := range *transports {
-		(*transports)[i] = word.Fold(t)
+		(*transports)[i] = keyword.Fold(t)
 	}
 	if err := checkBench(*transports, *inFlight, *sizes, *rounds, *each); err != nil {
 		return err

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/mortarmq/mortarmq/internal/word"
+	"github.com/mortarmq/mortarmq/internal/keyword"
 	"github.com/mortarmq/mortarmq/net/msgtrans"
 	wire "github.com/mortarmq/mortarmq/wire/msgtrans"
 )
@@ -83,7 +83,7 @@ func (c *client) dial(ctx context.Context, args []string) (*msgtrans.Client, msg
 		m.Flags |= msgtrans.HighPriority
 	}
 	var ok bool
-	if m.Compression, ok = map[string]msgtrans.Compression{"none": msgtrans.None, "zstd": msgtrans.Zstd, "zlib": msgtrans.Zlib}[word.Fold(*c.compress)]; !ok {
+	if m.Compression, ok = map[string]msgtrans.Compression{"none": msgtrans.None, "zstd": msgtrans.Zstd, "zlib": msgtrans.Zlib}[keyword.Fold(*c.compress)]; !ok {
 		return nil, m, wrong("--compress %q is not one of none, zstd, zlib", *c.compress)
 	}
 	conf, err := clientTLS(*c.ca, *c.insecure)

@@ -14,12 +14,12 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/gateway/sqsid"
 	"github.com/mortarmq/mortarmq/node/query"
 	"github.com/mortarmq/mortarmq/node/query/inspect"
 	"github.com/mortarmq/mortarmq/node/query/querier"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
+	"github.com/mortarmq/mortarmq/wire/sqsid"
 )
 
 // Goal: the topics come in the order of their trouble, the larger one first. A

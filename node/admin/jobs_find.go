@@ -9,11 +9,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/mortarmq/mortarmq/gateway/sqsid"
 	"github.com/mortarmq/mortarmq/node/machine/jobid"
 	"github.com/mortarmq/mortarmq/node/query/inspect"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
+	"github.com/mortarmq/mortarmq/wire/sqsid"
 )
 
 const (

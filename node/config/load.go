@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/mortarmq/mortarmq/internal/word"
+	"github.com/mortarmq/mortarmq/internal/keyword"
 	"github.com/mortarmq/mortarmq/node/cluster/membership"
 )
 
@@ -30,7 +30,7 @@ func load(args []string, env environment, usage io.Writer) (*Config, error) {
 	flags.AddFlagSet(promoteFlags(promote))
 	set := func(f *pflag.Flag, text string) error {
 		if f.Value.Type() == "bool" {
-			text = word.Fold(text)
+			text = keyword.Fold(text)
 		}
 		return flags.Set(f.Name, text)
 	}
@@ -110,7 +110,7 @@ func (c *Config) flagSet() *pflag.FlagSet {
 // port: its address and TLS. The running broker may have flags that the check
 // was not given, so the rest of the configuration need not be consistent.
 func (c *Config) resolveHealthCheck() error {
-	c.HealthCheck = word.Fold(c.HealthCheck)
+	c.HealthCheck = keyword.Fold(c.HealthCheck)
 	if !slices.Contains([]string{"ready", "live", "healthy"}, c.HealthCheck) {
 		return fmt.Errorf("--health-check: %q is not one of ready, live, healthy", c.HealthCheck)
 	}

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/mortarmq/mortarmq/internal/keyword"
 	"github.com/mortarmq/mortarmq/internal/textfile"
-	"github.com/mortarmq/mortarmq/internal/word"
 	"github.com/mortarmq/mortarmq/node/format"
 )
 
@@ -26,7 +26,7 @@ func (c *Config) tidy(k key, text string) (string, error) {
 		return textfile.Path(text), nil
 	}
 	text = strings.TrimSpace(text)
-	if folded := word.Fold(text); len(k.choices) > 0 || folded == "off" || k.isWord(folded) || k.canBeNever && folded == "never" {
+	if folded := keyword.Fold(text); len(k.choices) > 0 || folded == "off" || k.isWord(folded) || k.canBeNever && folded == "never" {
 		return folded, nil
 	}
 	return text, nil

@@ -23,8 +23,8 @@ import (
 	"github.com/mortarmq/mortarmq/node/access"
 	"github.com/mortarmq/mortarmq/node/access/audit"
 	"github.com/mortarmq/mortarmq/node/cluster/membership"
+	"github.com/mortarmq/mortarmq/node/cluster/nodestatus"
 	"github.com/mortarmq/mortarmq/node/cluster/relay"
-	"github.com/mortarmq/mortarmq/node/cluster/standing"
 	"github.com/mortarmq/mortarmq/node/peer"
 	"github.com/mortarmq/mortarmq/node/session"
 	"github.com/mortarmq/mortarmq/wire"
@@ -89,25 +89,25 @@ type Options struct {
 
 // Driver drives one node.
 type Driver struct {
-	log      *slog.Logger
-	audit    *audit.Log
-	clock    *osclock.Clock
-	disk     storage
-	net      *tcp.Network
-	listener *tcp.Listener // nil without a client port
-	pipes    *pipe.Network // nil without Options.Pipes
-	serving  chan struct{}
-	peers    *tcp.Listener // nil for a single node
-	relay    *relay.Relay  // nil for a single node
-	node     core
-	standing *standing.Board
-	queries  queryInbox
-	calls    calls
-	token    loopToken
-	loop     *loop          // set by Run; belongs to the holder of the token
-	stop     atomic.Int32   // how often Stop was called
-	tasks    sync.WaitGroup // the loop goroutine, and goroutines blocked by a stalled disk
-	opened   time.Time
+	log        *slog.Logger
+	audit      *audit.Log
+	clock      *osclock.Clock
+	disk       storage
+	net        *tcp.Network
+	listener   *tcp.Listener // nil without a client port
+	pipes      *pipe.Network // nil without Options.Pipes
+	serving    chan struct{}
+	peers      *tcp.Listener // nil for a single node
+	relay      *relay.Relay  // nil for a single node
+	node       core
+	nodeStatus *nodestatus.Board
+	queries    queryInbox
+	calls      calls
+	token      loopToken
+	loop       *loop          // set by Run; belongs to the holder of the token
+	stop       atomic.Int32   // how often Stop was called
+	tasks      sync.WaitGroup // the loop goroutine, and goroutines blocked by a stalled disk
+	opened     time.Time
 
 	users atomic.Pointer[access.Users] // set by SetUsers, and nil once the node has received them
 }
@@ -120,7 +120,7 @@ type core interface {
 	Ready() bool
 	Routes() node.Routes
 	Linked() []membership.Node
-	Standing() (lineage.Info, membership.Detachment)
+	NodeStatus() (lineage.Info, membership.Detachment)
 }
 
 // Open binds the ports, opens the data directory (creating it if it is
@@ -128,7 +128,7 @@ type core interface {
 // before the node is ready wait until it is. Errors are worded for the
 // operator, and name the obstacle.
 func Open(o Options) (*Driver, error) {
-	d := &Driver{log: o.Log, clock: osclock.New(), token: newLoopToken(), opened: time.Now(), serving: make(chan struct{}), standing: standing.NewBoard()}
+	d := &Driver{log: o.Log, clock: osclock.New(), token: newLoopToken(), opened: time.Now(), serving: make(chan struct{}), nodeStatus: nodestatus.NewBoard()}
 	d.audit = cmp.Or(o.Audit, audit.To(o.Log))
 	d.net = tcp.New(tcp.Options{
 		Divert: d.newRelay(&o),

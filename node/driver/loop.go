@@ -182,7 +182,7 @@ func (l *loop) turn() {
 	for _, a := range l.out.Audits {
 		l.logAudit(a)
 	}
-	l.standing.Update(l.node.Standing())
+	l.nodeStatus.Update(l.node.NodeStatus())
 	l.updateRoutes() // before a client or an operator hears of a new leader
 	if len(l.out.Net) > 0 {
 		l.net.Submit(l.out.Net)

@@ -8,8 +8,8 @@ import (
 
 	"github.com/mortarmq/mortarmq/net"
 	"github.com/mortarmq/mortarmq/net/tcp"
+	"github.com/mortarmq/mortarmq/node/cluster/nodestatus"
 	"github.com/mortarmq/mortarmq/node/cluster/relay"
-	"github.com/mortarmq/mortarmq/node/cluster/standing"
 )
 
 // newRelay creates the relay that forwards clients to the leader, and returns
@@ -42,10 +42,10 @@ func (d *Driver) newRelay(o *Options) func(net.Plane, []byte) tcp.Diversion {
 // Relay returns the relay for the admin port, or nil for a single node.
 func (d *Driver) Relay() *relay.Relay { return d.relay }
 
-// Standing returns the shared status from which the HTTP port reads the node's
-// lineage (the id of its data's history), and whether clients should use
+// NodeStatus returns the shared status from which the HTTP port reads the
+// node's lineage (the id of its data's history), and whether clients should use
 // another node.
-func (d *Driver) Standing() *standing.Board { return d.standing }
+func (d *Driver) NodeStatus() *nodestatus.Board { return d.nodeStatus }
 
 // updateRoutes passes the current leader and links to the relay, if the last
 // turn has changed them.

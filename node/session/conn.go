@@ -205,7 +205,7 @@ func (s *Sessions) connect(c *clientConn, f wire.Frame) {
 		c.TurnAway("this node has not joined a cluster yet: try another node")
 		return
 	}
-	if s.standing.Detachment() == membership.NotMember && m.ClientFlags&wire.FlagConnectServerInfo != 0 {
+	if s.nodeStatus.Detachment() == membership.NotMember && m.ClientFlags&wire.FlagConnectServerInfo != 0 {
 		c.TurnAway(membership.NotMember.Error())
 		return
 	}
@@ -278,7 +278,7 @@ func (c *clientConn) appendConnected(b []byte) []byte {
 		if cs.cfg.Calls {
 			m.Info.Features |= wire.FeatureCalls
 		}
-		if own := cs.standing.Lineage(); own.ID != (lineage.ID{}) {
+		if own := cs.nodeStatus.Lineage(); own.ID != (lineage.ID{}) {
 			m.Info.Features |= wire.FeatureLineage
 			m.Info.Lineage = own.ID
 			m.Info.Retired[0], m.Info.Retired[1] = own.Retired[0], own.Retired[1]

@@ -19,11 +19,11 @@ import (
 type env struct {
 	jobCluster uint64 // see SetJobCluster; 0 before the first epoch
 
-	cfg      Config
-	view     machine.View
-	broker   Broker
-	reads    readIndex
-	standing standing
+	cfg        Config
+	view       machine.View
+	broker     Broker
+	reads      readIndex
+	nodeStatus nodeStatus
 
 	now        clock.Instant
 	wall       clock.WallMillis

@@ -83,7 +83,7 @@ const textForked = "this run began before a promotion, a forced shrink or a rest
 // commit, and returns true. It returns false if the run may continue. madeCalls
 // says that r is a workflow call, or reports that the run has made one.
 func (rs *receipts) refusesForked(r request, x wire.Receipt, madeCalls bool) bool {
-	if op.Epoch(x.DeliveryID>>op.IDCounterBits) > rs.standing.ForkEpoch() {
+	if op.Epoch(x.DeliveryID>>op.IDCounterBits) > rs.nodeStatus.ForkEpoch() {
 		return false
 	}
 	job := jobOf(x)

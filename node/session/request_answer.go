@@ -223,7 +223,7 @@ func (s *Sessions) LineageSalt() uint32 { return s.conns.lineageSalt() }
 
 func (cs *connections) lineageSalt() uint32 {
 	// A restore as a new cluster begins a first lineage, which has no salt.
-	return cs.standing.Lineage().Salt() ^ uint32(cs.clusterOfJobs()^wire.ClusterTag(cs.cluster))
+	return cs.nodeStatus.Lineage().Salt() ^ uint32(cs.clusterOfJobs()^wire.ClusterTag(cs.cluster))
 }
 
 // jobTag returns the tag from which the topic's job ids are made, or 0 if the

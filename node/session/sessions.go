@@ -48,7 +48,7 @@ func New(cfg Config, m *machine.Machine, b Broker) *Sessions {
 	if err := cfg.Validate(); err != nil {
 		panic(err)
 	}
-	s := &Sessions{env: env{cfg: cfg.withDefaults(), view: m.View(), broker: b, reads: readIndexOf(b), standing: standingOf(b), work: m.Work()}}
+	s := &Sessions{env: env{cfg: cfg.withDefaults(), view: m.View(), broker: b, reads: readIndexOf(b), nodeStatus: nodeStatusOf(b), work: m.Work()}}
 	s.room = newRoomWaits(&s.env)
 	e := &s.env
 	s.conns = connections{env: e, pool: conn.NewPool(s.cfg.connLimits(), s.work), byID: map[net.ConnID]*clientConn{}}

@@ -14,8 +14,8 @@ import (
 
 	"github.com/mortarmq/mortarmq/client/admin"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
-	"github.com/mortarmq/mortarmq/gateway/sqsid"
 	"github.com/mortarmq/mortarmq/wire/api"
+	"github.com/mortarmq/mortarmq/wire/sqsid"
 )
 
 // A message move task runs in steps on the node that received the request. Each

@@ -9,8 +9,8 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
-	"github.com/mortarmq/mortarmq/gateway/sqsid"
 	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/sqsid"
 )
 
 type receiveInput struct {

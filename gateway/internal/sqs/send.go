@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
-	"github.com/mortarmq/mortarmq/gateway/sqsid"
+	"github.com/mortarmq/mortarmq/wire/sqsid"
 )
 
 const (

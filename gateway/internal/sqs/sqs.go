@@ -21,9 +21,9 @@ import (
 
 	"github.com/mortarmq/mortarmq/gateway/internal/httpio"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
-	"github.com/mortarmq/mortarmq/gateway/sqsid"
 	"github.com/mortarmq/mortarmq/internal/boundedjson"
 	"github.com/mortarmq/mortarmq/wire/permission"
+	"github.com/mortarmq/mortarmq/wire/sqsid"
 )
 
 const (

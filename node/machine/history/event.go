@@ -2,7 +2,7 @@
 // those of one job (docs/design/history.md).
 //
 // Each event is the value of one record in op.HistoryPartition. Apply writes
-// them, and package keeper removes them.
+// them, and package historytrim removes them.
 //
 // # Invariants
 //

@@ -98,15 +98,15 @@ type Actors struct {
 	headers  headerWatch
 
 	// These fields operate and check the queues that the plan creates.
-	keeper      keeper
-	timekeeper  timekeeper
-	deployer    deployer
-	lookups     jobLookups
-	readers     []*groupReaders
-	lives       []*life // one for each start of an application's process
-	publishes   publishWatch
-	handlers    handlerWatch
-	lastReceipt wire.Receipt // a recent receipt of any caller, used to forge other receipts
+	queueOperator    queueOperator
+	scheduleOperator scheduleOperator
+	deployer         deployer
+	lookups          jobLookups
+	readers          []*groupReaders
+	lives            []*life // one for each start of an application's process
+	publishes        publishWatch
+	handlers         handlerWatch
+	lastReceipt      wire.Receipt // a recent receipt of any caller, used to forge other receipts
 
 	workflowOperator workflowOperator
 	workflows        workflowWatch
@@ -142,8 +142,8 @@ func New(s *stage.Stage, outside World, leases Leases, delays Delays, faults Fau
 	w.knobs.swarm = uint64(p.Knob("swarm"))
 	w.operator.w = w
 	w.queries.w = w
-	w.keeper.w = w
-	w.timekeeper.w = w
+	w.queueOperator.w = w
+	w.scheduleOperator.w = w
 	w.deployer.w = w
 	w.lookups.w = w
 	w.workflowOperator = workflowOperator{w: w, workers: map[string]*workflowWorker{}, tried: map[situation]int{}}
@@ -251,9 +251,9 @@ func (w *Actors) Hosts() (hosts []*simnet.Host) {
 func (w *Actors) TakeAnswer(a *query.Reply) {
 	w.operator.takeAnswer(a)
 	w.queries.takeAnswer(a)
-	w.keeper.takeAnswer(a)
+	w.queueOperator.takeAnswer(a)
 	w.lookups.takeAnswer(a)
-	w.timekeeper.takeAnswer(a)
+	w.scheduleOperator.takeAnswer(a)
 	w.deployer.takeAnswer(a)
 	w.workflowOperator.takeAnswer(a)
 }
@@ -269,7 +269,7 @@ func (w *Actors) Quiesce() {
 	for _, a := range w.clients {
 		a.quiesce()
 	}
-	w.keeper.quiesce()
+	w.queueOperator.quiesce()
 	w.quotas.lift()
 }
 
@@ -283,7 +283,7 @@ func (w *Actors) Unfinished() string {
 			}
 		}
 	}
-	return cmp.Or(w.operator.unfinished(), w.keeper.unfinished(), w.timekeeper.unfinished(), w.deployer.unfinished(), w.workflowOperator.unfinished())
+	return cmp.Or(w.operator.unfinished(), w.queueOperator.unfinished(), w.scheduleOperator.unfinished(), w.deployer.unfinished(), w.workflowOperator.unfinished())
 }
 
 // Disconnect permanently closes the connections of all actors.

@@ -166,7 +166,7 @@ type jobLookups struct {
 	open map[uint64]checker.JobLookup // lookups in flight, by query id
 }
 
-// When the queue operator (keeper) cancels or retries jobs, up to lookupJobsMax
+// When the queue operator cancels or retries jobs, up to lookupJobsMax
 // of them are looked up repeatedly. The delay of these lookups doubles from
 // lookupPauseFirst up to lookupPauseLast.
 const (

@@ -140,7 +140,7 @@ func (d *deployer) pursue() {
 	if d.ended {
 		return
 	}
-	d.w.After(keeperPause, d.pursue)
+	d.w.After(operatorPause, d.pursue)
 	n := d.w.Leader()
 	if !d.w.Ready || !n.Serving() {
 		return

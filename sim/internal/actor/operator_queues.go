@@ -17,10 +17,10 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
-// keeper is the operator of the plan's queues. It creates them, changes their
-// settings, purges and resets their groups, and cancels, retries and redrives
-// their jobs. It repeats each change until a leader has responded.
-type keeper struct {
+// queueOperator is the operator of the plan's queues. It creates them, changes
+// their settings, purges and resets their groups, and cancels, retries and
+// redrives their jobs. It repeats each change until a leader has responded.
+type queueOperator struct {
 	w       *Actors
 	changes []*queueChange
 	paused  []*queueChange // the changes that have paused a queue or a group
@@ -30,7 +30,8 @@ type keeper struct {
 	inDoubt bool // a redrive may have moved more jobs than its responses reported
 }
 
-// queueChange is a change to a queue that the keeper has not completed yet.
+// queueChange is a change to a queue that the queue operator has not completed
+// yet.
 type queueChange struct {
 	query.Query
 	queue   *stage.Queue // nil for a dead-letter topic that is no queue
@@ -48,9 +49,9 @@ func (c *queueChange) isSetting() bool {
 	return is[operator.Set](c.Query) || is[operator.SetLimit](c.Query)
 }
 
-const keeperPause = 50 * clock.Millisecond
+const operatorPause = 50 * clock.Millisecond
 
-func (k *keeper) begin(e *plan.Event) {
+func (k *queueOperator) begin(e *plan.Event) {
 	switch q := k.w.QueueOf(e); {
 	case q == nil:
 	case e.Kind.Name == "purge_jobs":
@@ -95,7 +96,7 @@ func configurationOf(q *stage.Queue) *op.Configuration {
 
 // quiesce lifts the plan's pauses and limits, and creates the queues that are
 // still missing.
-func (k *keeper) quiesce() {
+func (k *queueOperator) quiesce() {
 	k.resumeAll()
 	// Only with dead_letter_on_receive does a job need its dead-letter topic to
 	// end. Any other must end without it.
@@ -113,18 +114,18 @@ func (k *keeper) quiesce() {
 	}
 }
 
-func (k *keeper) add(c *queueChange) {
+func (k *queueOperator) add(c *queueChange) {
 	k.changes = append(k.changes, c)
 	k.pursue(c)
 }
 
 // pursue sends change c as soon as a node is serving. It keeps rescheduling
 // itself until c is complete, and resends c after a rejection or a failover.
-func (k *keeper) pursue(c *queueChange) {
+func (k *queueOperator) pursue(c *queueChange) {
 	if !slices.Contains(k.changes, c) {
 		return
 	}
-	k.w.After(keeperPause, func() { k.pursue(c) })
+	k.w.After(operatorPause, func() { k.pursue(c) })
 	n := k.w.Leader()
 	if !k.w.Ready || !n.Serving() || c.query != 0 && c.term == n.Term() || k.mustWait(c) {
 		return
@@ -144,13 +145,13 @@ func (k *keeper) pursue(c *queueChange) {
 	}
 }
 
-func (k *keeper) takeAnswer(a *query.Reply) {
+func (k *queueOperator) takeAnswer(a *query.Reply) {
 	i := slices.IndexFunc(k.changes, func(c *queueChange) bool { return c.query == a.ID })
 	if i < 0 {
 		return
 	}
 	c := k.changes[i]
-	k.w.Trace("keeper: %v %s", a.Code, a.Message)
+	k.w.Trace("queue operator: %v %s", a.Code, a.Message)
 	c.query = 0
 	if c.every > 0 { // a list, cancel or retry is not repeated after a rejection
 		k.confirmCancels(c, a)
@@ -183,7 +184,7 @@ func (k *keeper) takeAnswer(a *query.Reply) {
 
 // checkPurged checks that a purge has removed every job that existed when it
 // was sent.
-func (k *keeper) checkPurged(c *queueChange) {
+func (k *queueOperator) checkPurged(c *queueChange) {
 	k.w.Coverage.Reach("sim.jobs_purged")
 	n := k.w.Leader()
 	if !n.Serving() || k.w.Waived(checker.PropertyJobEnds, "a purge takes all jobs", k.w.faults.IfLoss(),
@@ -203,7 +204,7 @@ func (k *keeper) checkPurged(c *queueChange) {
 
 // onMoved handles one response to a redrive, and reports whether the redrive is
 // complete.
-func (k *keeper) onMoved(c *queueChange, a *query.Reply) bool {
+func (k *queueOperator) onMoved(c *queueChange, a *query.Reply) bool {
 	walked := query.AnswerOf[operator.Walked](a)
 	k.moves += int(walked.Redriven)
 	if a.Code != wire.CodeOK {
@@ -224,7 +225,7 @@ func (c *queueChange) moveFrom(at inspect.Progress) {
 
 // startOver restarts a redrive from the beginning, as if an operator repeated
 // the command.
-func (k *keeper) startOver(c *queueChange) {
+func (k *queueOperator) startOver(c *queueChange) {
 	if c.queue.Ready {
 		k.w.Coverage.Reach("sim.job_redrive_repeated")
 		k.inDoubt = true
@@ -236,7 +237,7 @@ func (k *keeper) startOver(c *queueChange) {
 // checkRedriven checks that a finished redrive has left no more jobs than it
 // reported as skipped, and that the responses add up to the number of jobs that
 // were moved.
-func (k *keeper) checkRedriven(c *queueChange) {
+func (k *queueOperator) checkRedriven(c *queueChange) {
 	if k.w.Waived(checker.PropertyMovedOnce, "a redrive counts its moves", k.w.IfQueuesLost()) {
 		return
 	}
@@ -263,15 +264,15 @@ func (w *Actors) IsPurging(group string) bool {
 	if group == wire.DefaultGroupName(entityQueue) && w.entities.hasPurged || slices.Contains(w.workflowOperator.unsurePurges, group) {
 		return true
 	}
-	for _, own := range [...][]query.Query{w.timekeeper.changes, w.workflowOperator.changes} {
+	for _, own := range [...][]query.Query{w.scheduleOperator.changes, w.workflowOperator.changes} {
 		if len(own) > 0 && own[0].Request.About().Group == group {
 			return true
 		}
 	}
-	return slices.ContainsFunc(w.keeper.changes, func(c *queueChange) bool { return c.Request.About().Group == group && c.every == 0 })
+	return slices.ContainsFunc(w.queueOperator.changes, func(c *queueChange) bool { return c.Request.About().Group == group && c.every == 0 })
 }
 
-func (k *keeper) unfinished() string {
+func (k *queueOperator) unfinished() string {
 	if len(k.changes) > 0 {
 		return fmt.Sprintf("the operator waits for a change of %q", k.changes[0].Request.About().Topic+k.changes[0].Request.About().Group)
 	}
@@ -297,7 +298,7 @@ func groupInBroker(q *stage.Queue, e *plan.Event) string {
 }
 
 // set begins the change of settings that an event asks for.
-func (k *keeper) set(q *stage.Queue, e *plan.Event) {
+func (k *queueOperator) set(q *stage.Queue, e *plan.Event) {
 	set := operator.Set{Topic: q.Name}
 	if e.Int("group") >= 0 {
 		set.Topic, set.Group = "", groupInBroker(q, e)
@@ -337,7 +338,7 @@ func (k *keeper) set(q *stage.Queue, e *plan.Event) {
 
 // limit starts the change that a limit_key, pause_key or clear_debt event
 // describes.
-func (k *keeper) limit(q *stage.Queue, e *plan.Event) {
+func (k *queueOperator) limit(q *stage.Queue, e *plan.Event) {
 	changeOf := func(c op.LimitChange) *queueChange {
 		return &queueChange{queue: q, Query: query.New(operator.SetLimit{In: inspect.In{Topic: q.Name}, Limit: c})}
 	}
@@ -370,7 +371,7 @@ func (k *keeper) limit(q *stage.Queue, e *plan.Event) {
 
 // resumeAll lifts the plan's pauses, its per-key limits, and the rate limits of
 // queues with costs, so that the queues can drain.
-func (k *keeper) resumeAll() {
+func (k *queueOperator) resumeAll() {
 	for _, c := range k.lifts {
 		k.add(c)
 	}
@@ -382,7 +383,7 @@ func (k *keeper) resumeAll() {
 }
 
 // reset begins the reset that an event asks for.
-func (k *keeper) reset(q *stage.Queue, e *plan.Event) {
+func (k *queueOperator) reset(q *stage.Queue, e *plan.Event) {
 	to := operator.ResetGroup{Group: groupInBroker(q, e), To: operator.ResetKind(e.Int("to")), Value: uint64(e.Int("value")), DiscardWorkflows: true}
 	if to.To == operator.ResetToTime {
 		to.Value = uint64(k.w.Leader().Wall()) - to.Value
@@ -393,7 +394,7 @@ func (k *keeper) reset(q *stage.Queue, e *plan.Event) {
 // mustWait reports whether a change of settings cannot be sent yet. The queue
 // must exist, and its changes are sent one at a time, so that a resume cannot
 // overtake its pause.
-func (k *keeper) mustWait(c *queueChange) bool {
+func (k *queueOperator) mustWait(c *queueChange) bool {
 	if !c.isSetting() {
 		return false
 	}
@@ -401,10 +402,10 @@ func (k *keeper) mustWait(c *queueChange) bool {
 	return !c.queue.Ready || k.changes[first] != c
 }
 
-// givesUp reports whether the keeper abandons a rejected change. After the
-// fault phase it abandons a reset, which running workers can block, and a
+// givesUp reports whether the queue operator abandons a rejected change. After
+// the fault phase it abandons a reset, which running workers can block, and a
 // setting that a pinned node's format version lacks.
-func (k *keeper) givesUp(c *queueChange, code wire.Code) bool {
+func (k *queueOperator) givesUp(c *queueChange, code wire.Code) bool {
 	if is[operator.ResetGroup](c.Query) && code == wire.CodeMalformedPayload { // its target is beyond the end
 		return true
 	}
@@ -421,7 +422,7 @@ var retriedStates = [...]wire.JobState{wire.JobRetrying, wire.JobDelayed, wire.J
 
 // changeJobs starts a cancel_jobs or retry_jobs event. It first lists the jobs
 // in the requested state, and onListed then cancels or retries them.
-func (k *keeper) changeJobs(q *stage.Queue, e *plan.Event) {
+func (k *queueOperator) changeJobs(q *stage.Queue, e *plan.Event) {
 	c := &queueChange{queue: q, isCancel: e.Kind.Name == "cancel_jobs", every: int(e.Int("every"))}
 	state := wire.JobState(e.Int("state"))
 	if !c.isCancel {
@@ -448,7 +449,7 @@ func (c *queueChange) onListed(listed []inspect.JobInfo) bool {
 }
 
 // recordCancels adds a cancel that was just sent to the history.
-func (k *keeper) recordCancels(c *queueChange) {
+func (k *queueOperator) recordCancels(c *queueChange) {
 	h := &k.w.Rec.Jobs
 	c.cancels = len(h.Cancels)
 	jobs := selectionOf(c.Query)
@@ -460,7 +461,7 @@ func (k *keeper) recordCancels(c *queueChange) {
 // confirmCancels marks the cancels of c as completed in the history. The
 // response only counts the changed jobs, so none is confirmed unless all have
 // changed.
-func (k *keeper) confirmCancels(c *queueChange, a *query.Reply) {
+func (k *queueOperator) confirmCancels(c *queueChange, a *query.Reply) {
 	cancel, isCancel := c.Request.(operator.Cancel)
 	if !isCancel || a.Code != wire.CodeOK || int(query.AnswerOf[operator.JobsChanged](a).Changed) != len(cancel.IDs) {
 		return

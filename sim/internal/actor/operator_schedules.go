@@ -16,10 +16,10 @@ import (
 // scheduleWorker reads it.
 const ScheduledQueue = "scheduled"
 
-// timekeeper is the operator of the plan's schedules. It sends one change at a
-// time, and repeats it until a leader has responded. After the fault phase it
-// waits until no occurrence is overdue, and then pauses all schedules.
-type timekeeper struct {
+// scheduleOperator is the operator of the plan's schedules. It sends one change
+// at a time, and repeats it until a leader has responded. After the fault phase
+// it waits until no occurrence is overdue, and then pauses all schedules.
+type scheduleOperator struct {
 	w       *Actors
 	begun   bool
 	ended   bool
@@ -32,7 +32,7 @@ var scheduleActions = map[string]op.ScheduleAction{
 	"set": op.ScheduleSet, "pause": op.SchedulePause, "resume": op.ScheduleResume, "run": op.ScheduleRun, "delete": op.ScheduleDelete,
 }
 
-func (k *timekeeper) begin(e *plan.Event) {
+func (k *scheduleOperator) begin(e *plan.Event) {
 	if !k.begun {
 		k.begun = true
 		c := &op.Configuration{Topic: ScheduledQueue, Create: true, Queue: true, Partitions: uint16(1 + e.Seed%2)}
@@ -55,23 +55,24 @@ func (k *timekeeper) begin(e *plan.Event) {
 	}
 }
 
-func (k *timekeeper) add(change operator.ChangeSchedule) {
+func (k *scheduleOperator) add(change operator.ChangeSchedule) {
 	// Alternate between two users, so that checkpoints and replicas must track
 	// each user's share of the schedules.
 	change.Topic, change.Login = ScheduledQueue, &access.Login{User: &access.User{Name: fmt.Sprint("timekeeper", len(k.changes)%2)}}
 	k.changes = append(k.changes, query.New(change))
 }
 
-// pursue calls send at short intervals until the timekeeper has finished. So a
-// change is sent as soon as a node serves, and again after a failover.
-func (k *timekeeper) pursue() {
+// pursue calls send at short intervals until the schedule operator has
+// finished. So a change is sent as soon as a node serves, and again after a
+// failover.
+func (k *scheduleOperator) pursue() {
 	if !k.ended {
-		k.w.After(keeperPause, k.pursue)
+		k.w.After(operatorPause, k.pursue)
 		k.send()
 	}
 }
 
-func (k *timekeeper) send() {
+func (k *scheduleOperator) send() {
 	n := k.w.Leader()
 	if !k.w.Ready || !n.Serving() || k.query != 0 && k.term == n.Term() {
 		return
@@ -86,8 +87,8 @@ func (k *timekeeper) send() {
 }
 
 // finish pauses the schedules that have caught up with the wall clock time now.
-// The timekeeper ends when no schedule has a next occurrence.
-func (k *timekeeper) finish(v machine.View, now uint64) {
+// The schedule operator ends when no schedule has a next occurrence.
+func (k *scheduleOperator) finish(v machine.View, now uint64) {
 	t, _ := v.TopicByName([]byte(ScheduledQueue))
 	k.ended = true
 	for _, s := range v.Schedules(t.ID, "") {
@@ -98,11 +99,11 @@ func (k *timekeeper) finish(v machine.View, now uint64) {
 	}
 }
 
-func (k *timekeeper) takeAnswer(a *query.Reply) {
+func (k *scheduleOperator) takeAnswer(a *query.Reply) {
 	if k.query == 0 || a.ID != k.query {
 		return
 	}
-	k.w.Trace("timekeeper: %v %s", a.Code, a.Message)
+	k.w.Trace("schedule operator: %v %s", a.Code, a.Message)
 	k.query = 0
 	// These codes end the change. The queue can be unknown only if a disk has
 	// lost it, and then resending the change would not help.
@@ -114,7 +115,7 @@ func (k *timekeeper) takeAnswer(a *query.Reply) {
 	}
 }
 
-func (k *timekeeper) unfinished() string {
+func (k *scheduleOperator) unfinished() string {
 	if k.begun && !k.ended {
 		return fmt.Sprintf("a schedule is overdue, or one of %d changes of schedules waits", len(k.changes))
 	}

@@ -309,7 +309,7 @@ func (k *workflowOperator) pursue() {
 	if k.ended {
 		return
 	}
-	k.w.After(keeperPause, k.pursue)
+	k.w.After(operatorPause, k.pursue)
 	if n := k.w.Leader(); k.w.Quiesced && n.Serving() {
 		k.finish(n.Process().Machine().View())
 	}
@@ -386,7 +386,7 @@ func (k *workflowOperator) takeAnswer(a *query.Reply) {
 		return
 	}
 	isEarly := a.Code == wire.CodeUnknownTopic && of.Topic == hookQueue
-	if a.Code != wire.CodeOK && selectionOf(q).IDs == nil && !isEarly && clock.Duration(k.refusals)*keeperPause < 2*workflowLease {
+	if a.Code != wire.CodeOK && selectionOf(q).IDs == nil && !isEarly && clock.Duration(k.refusals)*operatorPause < 2*workflowLease {
 		k.refusals++
 		return
 	}

@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/keyword"
 	"github.com/mortarmq/mortarmq/internal/units"
-	"github.com/mortarmq/mortarmq/internal/word"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/joboption"
 )
@@ -135,7 +135,7 @@ var hookWords = regexp.MustCompile(`[?&](priority|free_wakes|inherit_key)=[^&]*`
 // priority, in their canonical spelling. o.Parse accepts only that spelling.
 func Fold(o *joboption.Option, text string) string {
 	if o.Type == joboption.Switch {
-		return word.Fold(text)
+		return keyword.Fold(text)
 	}
 	task, query, hasQuery := strings.Cut(text, "?")
 	if !hasQuery || o != joboption.OnDead && o != joboption.OnCancel {
@@ -143,7 +143,7 @@ func Fold(o *joboption.Option, text string) string {
 	}
 	return task + hookWords.ReplaceAllStringFunc("?"+query, func(parameter string) string {
 		name, value, _ := strings.Cut(parameter, "=")
-		return name + "=" + word.Fold(value)
+		return name + "=" + keyword.Fold(value)
 	})
 }
 
@@ -230,7 +230,7 @@ func named(name string, from Source, err error) error {
 
 func parsePriority(m *client.Message, text string, from Source) (err error) {
 	if text != "" || from != Query {
-		m.Priority, err = wire.ParsePriority(word.Fold(text))
+		m.Priority, err = wire.ParsePriority(keyword.Fold(text))
 	}
 	return err
 }
@@ -305,7 +305,7 @@ func parseName(m *client.Message, text string, from Source) error {
 }
 
 func parseReplace(m *client.Message, text string, _ Source) error {
-	text = word.Fold(text)
+	text = keyword.Fold(text)
 	if text != "true" && text != "false" {
 		return fmt.Errorf("replace must be true or false, not %.40q", text)
 	}
@@ -316,7 +316,7 @@ func parseReplace(m *client.Message, text string, _ Source) error {
 // parseIfRunning and parseSignal reject an empty text instead of treating the
 // option as unset.
 func parseIfRunning(m *client.Message, text string, _ Source) error {
-	m.IfRunning = word.Fold(text)
+	m.IfRunning = keyword.Fold(text)
 	if text == "" {
 		return errors.New("if_running must be join or cancel")
 	}

@@ -15,8 +15,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/keyword"
 	"github.com/mortarmq/mortarmq/internal/textfile"
-	"github.com/mortarmq/mortarmq/internal/word"
 	"github.com/mortarmq/mortarmq/wire"
 )
 
@@ -159,7 +159,7 @@ type tlsFlags struct {
 func (t *tlsFlags) define(f *pflag.FlagSet, getenv func(string) string) {
 	// An unrecognized value turns TLS on, so that a typo cannot send the token
 	// unencrypted.
-	on, err := strconv.ParseBool(word.Fold(getenv("MORTARMQ_TLS")))
+	on, err := strconv.ParseBool(keyword.Fold(getenv("MORTARMQ_TLS")))
 	on = on || err != nil && getenv("MORTARMQ_TLS") != ""
 	f.BoolVar(&t.on, "tls", on, "use TLS; each of the other --tls flags implies it")
 	f.StringVar(&t.ca, "tls-ca-file", getenv("MORTARMQ_TLS_CA_FILE"), "file with the CA certificates to trust, instead of the system's")

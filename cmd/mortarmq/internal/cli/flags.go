@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/internal/keyword"
 	"github.com/mortarmq/mortarmq/internal/textfile"
-	"github.com/mortarmq/mortarmq/internal/word"
 	"github.com/mortarmq/mortarmq/net/hostport"
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -100,7 +100,7 @@ func checkAddr(flag, addr string) error {
 // it.
 type wordFlag struct{ pflag.Value }
 
-func (f wordFlag) Set(text string) error { return f.Value.Set(word.Fold(text)) }
+func (f wordFlag) Set(text string) error { return f.Value.Set(keyword.Fold(text)) }
 
 // takeWords makes the named flags accept their keywords in any letter case.
 func takeWords(f *pflag.FlagSet, names ...string) {

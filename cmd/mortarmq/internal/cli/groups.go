@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/internal/keyword"
 	"github.com/mortarmq/mortarmq/internal/units"
-	"github.com/mortarmq/mortarmq/internal/word"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -198,7 +198,7 @@ func groupsPurge(ctx context.Context, c *call, a *admin.Client) error {
 // resolveResetTo gives a local time in o.To its zone. It leaves a malformed
 // value for the broker to reject.
 func (c *call) resolveResetTo(o *admin.ResetOptions) {
-	o.To = word.Fold(strings.TrimSpace(o.To))
+	o.To = keyword.Fold(strings.TrimSpace(o.To))
 	if _, err := strconv.ParseUint(o.To, 10, 64); err == nil {
 		return
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client/admin"
+	"github.com/mortarmq/mortarmq/internal/keyword"
 	"github.com/mortarmq/mortarmq/internal/units"
-	"github.com/mortarmq/mortarmq/internal/word"
 	"github.com/mortarmq/mortarmq/node/cluster/membership"
 	"github.com/mortarmq/mortarmq/wire/api"
 	"github.com/mortarmq/mortarmq/wire/nodeid"
@@ -59,7 +59,7 @@ func nodesScaleFlags(f *pflag.FlagSet, c *call) {
 
 func nodesScale(ctx context.Context, c *call) error {
 	s := c.values.(*scaling)
-	name, replicas := word.Fold(c.args[0]), c.args[1]
+	name, replicas := keyword.Fold(c.args[0]), c.args[1]
 	step := map[string]scaleStep{"prepare": s.prepare, "invite": s.invite, "finish": s.finish}[name]
 	s.pods = podIDs[replicas]
 	switch {

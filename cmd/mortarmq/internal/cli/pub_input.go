@@ -19,8 +19,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client"
+	"github.com/mortarmq/mortarmq/internal/keyword"
 	"github.com/mortarmq/mortarmq/internal/textfile"
-	"github.com/mortarmq/mortarmq/internal/word"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 	"github.com/mortarmq/mortarmq/wire/joboption/optiontext"
@@ -427,7 +427,7 @@ func (o *pubOptions) preview(in *interruptibleReader) error {
 // returns an error for a name that is not in messageFields or occurs twice.
 func (l jsonLine) foldNames() error {
 	for written, field := range l {
-		name := word.Fold(written)
+		name := keyword.Fold(written)
 		switch {
 		case !slices.Contains(messageFields, name):
 			return fmt.Errorf("unknown field %q; to publish whole lines, leave --ndjson out", written)
@@ -459,7 +459,7 @@ func (l jsonLine) content(m *client.Message) error {
 		return err
 	}
 	c := api.Content{Key: l.text("key"), Value: l.text("value")}
-	c.KeyEncoding, c.ValueEncoding = word.Fold(l.text("key_encoding")), word.Fold(l.text("value_encoding"))
+	c.KeyEncoding, c.ValueEncoding = keyword.Fold(l.text("key_encoding")), keyword.Fold(l.text("value_encoding"))
 	if !l.has("value") { // a JSON null is published as the text "null", like any other value that is not a string
 		c.Value, c.ValueEncoding = "null", ""
 	}
@@ -503,7 +503,7 @@ func appendJSONHeaders(h client.Headers, field json.RawMessage) (client.Headers,
 		h = append(h, client.Header{Name: name, Value: object.text(name)})
 	}
 	for _, x := range list {
-		x.ValueEncoding = word.Fold(x.ValueEncoding)
+		x.ValueEncoding = keyword.Fold(x.ValueEncoding)
 		value, err := x.Bytes()
 		if err != nil {
 			return nil, fmt.Errorf("header %q: %w", x.Name, err)

@@ -12,7 +12,7 @@ import (
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/admin"
 	"github.com/mortarmq/mortarmq/internal/calendar"
-	"github.com/mortarmq/mortarmq/internal/word"
+	"github.com/mortarmq/mortarmq/internal/keyword"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 	"github.com/mortarmq/mortarmq/wire/joboption"
@@ -64,7 +64,7 @@ func schedulesSet(ctx context.Context, c *call, a *admin.Client) error {
 	if (o.spec.Cron == "") == (o.spec.Every == "") {
 		return usagef("give either --cron, such as '0 2 * * *', or --every, such as 90s")
 	}
-	o.spec.Cron = cronNickname.ReplaceAllStringFunc(o.spec.Cron, func(name string) string { return "@" + word.Fold(name[1:]) })
+	o.spec.Cron = cronNickname.ReplaceAllStringFunc(o.spec.Cron, func(name string) string { return "@" + keyword.Fold(name[1:]) })
 	for _, option := range joboption.All {
 		field := option.Field(&o.options)
 		*field = optiontext.Fold(option, *field)

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/mortarmq/mortarmq/client/admin"
-	"github.com/mortarmq/mortarmq/internal/word"
+	"github.com/mortarmq/mortarmq/internal/keyword"
 	"github.com/mortarmq/mortarmq/node/config"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire/api"
@@ -41,7 +41,7 @@ func parseChanges(args []string, ofGroup bool) (admin.Changes, error) {
 		if !ok {
 			return nil, usagef("%q is not KEY=VALUE", arg)
 		}
-		name = word.Fold(name)
+		name = keyword.Fold(name)
 		setting, n, err := config.ParseSetting(name, value, ofGroup)
 		if err != nil {
 			return nil, usagef("%v", err)

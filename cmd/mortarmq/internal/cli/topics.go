@@ -14,7 +14,7 @@ import (
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/admin"
-	"github.com/mortarmq/mortarmq/internal/word"
+	"github.com/mortarmq/mortarmq/internal/keyword"
 	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 	"github.com/mortarmq/mortarmq/wire/endpoint"
@@ -323,7 +323,7 @@ func parseTopicChange(args []string) (change api.TopicChange, err error) {
 		key, value, hasValue := strings.Cut(arg, "=")
 		name, isAttribute := strings.CutPrefix(key, keyAttribute)
 		switch {
-		case hasValue && word.Fold(key) == keyDeadLetterTopic:
+		case hasValue && keyword.Fold(key) == keyDeadLetterTopic:
 			if value == "default" {
 				value = ""
 			}

@@ -23,5 +23,5 @@
 //     and one plan for each state, whatever the number of seeds is.
 //
 // The package does not spread work over machines. Give each machine its own
-// seeds and its own directory (docs/design/ci).
+// seeds and its own directory (docs/contributing/campaign).
 package farm

@@ -1,5 +1,0 @@
-// Package combined has only tests. They generate random applications from a
-// seed, run them with real brokers and workers in all three languages, inject
-// faults, and check the outcome against the guarantees of the manual. Run them
-// with `bash .ci/clients combined`. See docs/design/combined.md.
-package combined
