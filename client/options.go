@@ -100,8 +100,6 @@ type Options struct {
 	// slog.Default(), that the brokers' lineage (the id of their data's
 	// history) has changed. By default it skips them, as if they were down.
 	NoRejectRetired bool
-	// RejectRetired states the default, and excludes NoRejectRetired.
-	RejectRetired bool
 }
 
 // Format implements fmt.Formatter. It hides Token, so that the options can be
@@ -119,9 +117,6 @@ func (o Options) Format(f fmt.State, verb rune) {
 func (o Options) Validate() error {
 	if o.DialTimeout < 0 {
 		return errors.New("mortarmq: DialTimeout is negative")
-	}
-	if o.RejectRetired && o.NoRejectRetired {
-		return errors.New("mortarmq: both RejectRetired and NoRejectRetired are set: remove one of them")
 	}
 	if (o.TLS != nil || o.TLSFunc != nil) && o.Network != nil {
 		return errors.New("mortarmq: TLS is for TCP: set either TLS or Network")

@@ -73,21 +73,13 @@ type AppOptions struct {
 	// FormerNames are earlier values of Name. The app takes over the schedules
 	// and subscribers that are marked with one of them. Name must be set too.
 	FormerNames []string
-
-	// Edition may be "0.9", and Strict and CheckReplay may be true. They state
-	// what every app does. Any other Edition is an error.
-	Edition             string
-	Strict, CheckReplay bool
 }
 
 func (o *AppOptions) validate() error {
-	switch {
-	case o.Strict && o.NoStrict:
-		return errOpposites("Strict")
-	case o.HistorySteps && o.NoHistorySteps:
+	if o.HistorySteps && o.NoHistorySteps {
 		return errOpposites("HistorySteps")
 	}
-	return checkEdition(o.Edition)
+	return nil
 }
 
 // App publishes jobs, and routes them to the functions of their tasks. Its
@@ -144,8 +136,8 @@ type function func(context.Context) ([]byte, error)
 
 // NewApp returns an App that uses the client c. c may be nil if the app only
 // publishes through an Outbox, or is used only for Task.Test. NewApp panics if
-// opt.Defaults or opt.Edition is invalid, or if opt has both a field and its
-// opposite, or FormerNames without a Name.
+// opt.Defaults is invalid, or if opt has both a field and its opposite, or
+// FormerNames without a Name.
 func NewApp(c *client.Client, opt AppOptions) *App {
 	if err := opt.Defaults.validateAsDefaults(); err != nil {
 		panic(fmt.Sprintf("mortarmq: AppOptions.Defaults: %v", err))

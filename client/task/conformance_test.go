@@ -406,7 +406,7 @@ func (w *world) happenAtBroker(e *caseEvent) (err error) {
 		return err
 	case "result":
 		w.startWorker()
-		value, err := w.job(e.text).published.ResultWith(ctx, task.ResultOptions{FollowRetries: isOn(e.FollowRetries), NoFollowRetries: isOff(e.FollowRetries)})
+		value, err := w.job(e.text).published.ResultWith(ctx, task.ResultOptions{NoFollowRetries: isOff(e.FollowRetries)})
 		if err != nil {
 			return err
 		}

@@ -81,8 +81,6 @@ type ResultOptions struct {
 	// job's result. It does not wait for someone to retry a dead job. With
 	// NoFollowRetries it returns the dead job's error instead.
 	NoFollowRetries bool
-	// FollowRetries states the default, and excludes NoFollowRetries.
-	FollowRetries bool
 
 	_ struct{}
 }

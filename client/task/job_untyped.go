@@ -27,9 +27,6 @@ func (j *untypedJob) result(ctx context.Context, opt ResultOptions, into pointer
 	if j.ID == "" {
 		return errNoID
 	}
-	if opt.FollowRetries && opt.NoFollowRetries {
-		return fmt.Errorf("mortarmq: ResultOptions: %w", errOpposites("FollowRetries"))
-	}
 	j.warnOfBlockedSlot(ctx)
 	for id := j.ID; ; {
 		info, err := j.strictness.app.c.WaitJob(ctx, j.Queue, id, client.JobOptions{})

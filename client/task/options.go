@@ -117,11 +117,6 @@ type Options struct {
 	// IgnoreResult, such as new(true), neither encodes nor stores what the
 	// function returns. Callers and parents get the zero value.
 	IgnoreResult *bool
-
-	// Edition may be "0.9", and CheckReplay may be new(true). Both state what
-	// every task does, and any other value is an error.
-	Edition     string
-	CheckReplay *bool
 }
 
 func isOn(option *bool) bool { return option != nil && *option }
@@ -148,24 +143,13 @@ func (o Options) Validate() error {
 		return errOpposites("TimeoutPerStep")
 	case o.InheritKey && o.NoInheritKey:
 		return errOpposites("InheritKey")
-	case o.CheckReplay != nil && !*o.CheckReplay:
-		return errors.New("replays are always checked, so remove the field CheckReplay: " +
-			"to change a workflow, keep its old path with task.Patched, or list a removed call in RetiredCalls")
 	}
 	for _, name := range o.FormerNames.list() {
 		if _, err := joboption.Task.Parse(name); err != nil {
 			return fmt.Errorf("its former name %q: %w", name, err)
 		}
 	}
-	err := retiredCalls(o.RetiredCalls.list()).validate()
-	return cmp.Or(err, checkEdition(o.Edition))
-}
-
-func checkEdition(edition string) error {
-	if edition != "" && edition != "0.9" {
-		return fmt.Errorf("the edition %q is not supported, because all tasks have one behaviour: remove the field Edition", edition)
-	}
-	return nil
+	return retiredCalls(o.RetiredCalls.list()).validate()
 }
 
 func errOpposites(field string) error {

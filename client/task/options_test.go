@@ -20,22 +20,17 @@ func panicOf(f func()) (value any) {
 	return nil
 }
 
-// Goal: the options that state the default are accepted. One that asks for
-// another behaviour, or contradicts its opposite, is an error with a remedy.
-func TestOptionsOfOneBehaviour(t *testing.T) {
+// Goal: an option that contradicts its opposite is an error.
+func TestOppositeOptions(t *testing.T) {
 	for want, opt := range map[string]task.Options{
-		"<nil>":                                    {Edition: "0.9", Strict: new(true), CheckReplay: new(true), InheritKey: true, TimeoutPerStep: true},
-		"remove the field Edition":                 {Edition: "0.8"},
-		"replays are always checked":               {CheckReplay: new(false)},
-		"both InheritKey and NoInheritKey":         {InheritKey: true, NoInheritKey: true},
+		"<nil>":                            {InheritKey: true, TimeoutPerStep: true},
+		"both InheritKey and NoInheritKey": {InheritKey: true, NoInheritKey: true},
 		"both TimeoutPerStep and NoTimeoutPerStep": {TimeoutPerStep: true, NoTimeoutPerStep: true},
 	} {
 		wantText(t, panicOf(func() { task.Define[sum, int]("add", opt) }), want)
 	}
 	for want, opt := range map[string]task.AppOptions{
-		"<nil>":                                {Edition: "0.9", Strict: true, CheckReplay: true, HistorySteps: true},
-		"remove the field Edition":             {Edition: "0.8"},
-		"both Strict and NoStrict":             {Strict: true, NoStrict: true},
+		"<nil>":                                {HistorySteps: true},
 		"both HistorySteps and NoHistorySteps": {HistorySteps: true, NoHistorySteps: true},
 	} {
 		wantText(t, panicOf(func() { task.NewApp(nil, opt) }), want)
@@ -43,9 +38,6 @@ func TestOptionsOfOneBehaviour(t *testing.T) {
 	app := task.NewApp(nil, task.AppOptions{})
 	_, err := add.Publish(t.Context(), app, sum{}, task.PublishOptions{InheritKey: true, NoInheritKey: true})
 	wantText(t, err, "both InheritKey and NoInheritKey")
-	_, err = add.Job(app, "j1").ResultWith(t.Context(), task.ResultOptions{FollowRetries: true, NoFollowRetries: true})
-	wantText(t, err, "both FollowRetries and NoFollowRetries")
-	wantText(t, client.Options{RejectRetired: true, NoRejectRetired: true}.Validate(), "both RejectRetired and NoRejectRetired")
 }
 
 // Goal: a history keeps the steps, unless the app turns that off.

@@ -36,8 +36,7 @@ var shipmentQueues = []string{"shipments-go", "shipments-python", "shipments-typ
 
 // shipments is the publishers and workers of testdata/orders/shipments.py and
 // its two ports. Each workflow comes through the outbox, waits for a child and
-// a timer, and then sleeps until the test signals it. It has edition 0.9, and
-// its child has none.
+// a timer, and then sleeps until the test signals it.
 type shipments struct {
 	shop
 	db         *pgx.Conn

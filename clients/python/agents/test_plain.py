@@ -636,9 +636,3 @@ async def test_a_wrapper_applies_outside_a_job(model, scripted):
     scripted.play("Card 4111")
     agent = World(model, is_durable=True).agent(model=Redacting(model))
     assert (await agent.run("go")).output == "Card ****"
-
-
-def test_results_cannot_be_untyped():
-    MortarMQDurability(typed_results=True)
-    with pytest.raises(ValueError, match="remove typed_results=False"):
-        MortarMQDurability(typed_results=False)

@@ -6,7 +6,6 @@ import contextvars
 import enum
 import functools
 import inspect
-import re
 import time
 import uuid
 from collections.abc import Callable, Iterator
@@ -51,7 +50,7 @@ MEANT = {
     "key task": "text",
     "former_names retired_calls retired_patches shared_with": "list",
     "encode decode": "function",
-    "strict check_replay compare at_most_once ignore_result timeout_per_step": "true",
+    "strict compare at_most_once ignore_result timeout_per_step": "true",
     "metered numbered work_ahead": "true",
 }
 # The same for the options of App and Client.
@@ -61,7 +60,7 @@ MEANT_FOR_APPS = {
     "name version token server_name": "text",
     "url": "text list",
     "former_names": "list",
-    "strict check_replay history_steps eager fast_transport reject_retired": "true",
+    "strict history_steps eager fast_transport reject_retired": "true",
 }
 TESTED_FOR_TRUTH = ("free_wakes", "inherit_key", "restart_for_signals")
 
@@ -312,38 +311,6 @@ def declare_task(**options: Any) -> object:
 
 
 @pytest.mark.parametrize("define", [define_app, define_task, declare_task])
-@pytest.mark.parametrize(
-    ("options", "remedy"),
-    [
-        ({"edition": "0.8"}, "remove the option edition"),
-        ({"edition": "1.0"}, "remove the option edition"),
-        ({"without": ["keep_races"]}, "remove it.*inherit_key.*reject_retired"),
-        ({"check_replay": False}, "replays are always checked.*patches.*retired_calls"),
-    ],
-)
-def test_other_behaviour_is_refused(define, options: dict[str, Any], remedy: str) -> None:
-    define(edition="0.9", strict=True, check_replay=True)
-    with pytest.raises((TypeError, ValueError), match=remedy):
-        define(**options)
-
-
-def test_the_advice_for_the_option_without_works_as_it_is_printed() -> None:
-    with pytest.raises(TypeError) as raised:
-        mortarmq.App(without=[])
-    calls = re.findall(r"(?:App|handle\.result)\(.*?\)+", str(raised.value))
-    app = mortarmq.App()
-    with app.testing() as recorder:
-        handle = app.task("greet")(lambda: "hello").publish()
-        recorder.drain()
-        for call in calls:
-            eval(call, {"App": mortarmq.App, "handle": handle})
-    assert "".join(calls).count("=False") == 6
-
-
-def test_a_test_has_one_order() -> None:
-    app = mortarmq.App()
-    with app.testing(like_worker=True):
-        pass
-    with pytest.raises(ValueError, match="remove like_worker=False"):
-        with app.testing(like_worker=False):
-            pass
+def test_an_unknown_option_is_refused(define) -> None:
+    with pytest.raises(TypeError, match="unknown option 'colour'"):
+        define(colour="red")

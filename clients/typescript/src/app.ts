@@ -1,5 +1,4 @@
 import { invalid } from "./common/errors.js";
-import { withoutFormerOptions } from "./common/former-options.js";
 import { checkOrder, checkTypes, isOn, refuseGenerator, refuseUnknown } from "./common/options.js";
 import type { Schema } from "./common/schema.js";
 import { command, registries } from "./common/shared.js";
@@ -35,8 +34,7 @@ export class App {
    * @param options - The broker's address, and the options that apply to all tasks of the app.
    */
   constructor(options: AppOptions = {}) {
-    const own = withoutFormerOptions(options);
-    refuseUnknown("App", own, {
+    refuseUnknown("App", options, {
       name: 1,
       formerNames: 1,
       strict: 1,
@@ -50,7 +48,7 @@ export class App {
       ...clientOptions,
     });
     checkTypes("App", options, { name: "string", defaults: "object", logger: "Logger" });
-    this.#registry = new Registry(own);
+    this.#registry = new Registry(options);
     registries.set(this, this.#registry);
   }
 
@@ -290,16 +288,8 @@ export class App {
    * Starts a test mode that records publishes instead of sending them to a broker, until the
    * returned recorder is closed. The queues of `getQueue` see the test's jobs, but `client` still
    * calls the broker.
-   *
-   * @param options - There is nothing to set.
    */
-  testing(options: { /** @deprecated It has no effect. */ likeWorker?: true } = {}): Recorder {
-    refuseUnknown("testing", options, { likeWorker: 1 });
-    if ((options.likeWorker ?? true) !== true) {
-      throw invalid(
-        "a test always runs its jobs in a worker's order: remove the option likeWorker",
-      );
-    }
+  testing(): Recorder {
     return new Recorder(this.#registry);
   }
 

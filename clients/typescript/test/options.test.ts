@@ -12,7 +12,7 @@ const wrong = {
   "17": `${durations} ${texts} attempts cost task count restartForSignals history replayCacheBytes grace concurrency size interval`,
   true:
     "freeWakes inheritKey replace atMostOnce ignoreResult timeoutPerStep strict restartForSignals " +
-    "checkReplay historySteps fastTransport rejectRetired compare numbered metered workAhead signals onePerKey " +
+    "historySteps fastTransport rejectRetired compare numbered metered workAhead signals onePerKey " +
     "independent",
   '"false"': `${texts} queue task replace url token serverName group`,
   '["x", "y"]':
@@ -24,14 +24,14 @@ const wrong = {
 const ofJobs = "attempts backoff backoffMax expires cost freeWakes inheritKey priority queue";
 const places = {
   "task.publish({}, options)": `${ofJobs} delay at key unique replace id headers outbox ifRunning signal onDead onCancel`,
-  "define(options)": `${ofJobs} timeout timeoutPerStep rejectOn retryOn atMostOnce ignoreResult cron every restartForSignals checkReplay strict formerNames retiredCalls retiredPatches without edition`,
+  "define(options)": `${ofJobs} timeout timeoutPerStep rejectOn retryOn atMostOnce ignoreResult cron every restartForSignals strict formerNames retiredCalls retiredPatches`,
   'task.schedule("s", {}, { cron: "@daily", ...options })': "cron every missed overlap",
   "queue.search(options)[Symbol.asyncIterator]().next()":
     "text error worker version since until state task key name",
   'queue.cancelJobs({ state: "delayed", ...options })': "count",
   // The next two send no request, so a wrong address is never contacted.
   'new App({ name: "shop", history: "1d", ...options }).client':
-    "name formerNames edition without strict checkReplay logger history historySteps version captureLogs replayCacheBytes defaults",
+    "name formerNames strict logger history historySteps version captureLogs replayCacheBytes defaults",
   "new Client(options)":
     "url token tokenFile caFile certFile keyFile serverName timeout fastTransport rejectRetired",
   "step(options)":
@@ -166,42 +166,4 @@ test("a test hides the caller's context from a job", async () => {
     app.testing();
     assert.equal(await (await who.publish({})).result(), "nobody");
   });
-});
-
-test("the options that earlier guides show are accepted", async () => {
-  const former = { edition: "0.9", strict: true, checkReplay: true } as const;
-  const app = new App(former);
-  const task = app.task("greet", former, () => "hello");
-  app.testing({ likeWorker: true });
-  assert.equal(await (await task.publish()).result(), "hello");
-});
-
-test("an option that asks for another behaviour is refused with its remedy", () => {
-  const refused: [object, RegExp][] = [
-    [{ edition: "0.8" }, /no edition '0.8'.*remove the option edition/],
-    [{ edition: null }, /remove the option edition/],
-    [{ without: ["keepRaces"] }, /option without does not exist: remove it/],
-    [{ checkReplay: false }, /replays are always checked.*patched.*retiredCalls/],
-  ];
-  for (const [options, remedy] of refused) {
-    assert.throws(() => new App(options), remedy);
-    assert.throws(() => new App().task("greet", options), remedy);
-  }
-  assert.throws(() => new App().testing({ likeWorker: false as never }), /remove the option/);
-});
-
-test("the advice for the option without works as it is printed", async (t) => {
-  const app = new App();
-  const recorder = app.testing();
-  t.after(() => recorder.close());
-  const handle = await app.task("greet", {}, () => "hello").publish();
-  await recorder.drain();
-  let advice = "";
-  assert.throws(
-    () => new App({ without: [] } as object),
-    ({ message }: Error) => Boolean((advice = message)),
-  );
-  const calls = advice.match(/(?:new App|handle\.result)\(.*?\)/g) ?? [];
-  for (const call of calls) await new Function("App", "handle", `return ${call}`)(App, handle);
-  assert.equal(calls.join().match(/: false/g)?.length, 6);
 });

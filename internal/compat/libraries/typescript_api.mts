@@ -102,10 +102,9 @@ for (const { subject, symbol, isTypeOnly } of exported) {
     if (type.isClassOrInterface()) addShape(subject, type, [type]);
     else addType(subject, type, []);
     // Record the size of a union of literals, because a new member would break an exhaustive
-    // switch. AnyRule and Edition are exempt, because they grow with each edition.
-    const mayGrow = subject === "AnyRule" || subject === "Edition";
+    // switch.
     const members = type.isUnionType() ? type.getTypes() : undefined;
-    if (!mayGrow && members?.every((member) => member.isLiteralType() && !member.isBooleanLiteralType())) facts.add(`${subject}: has ${members.length} members`);
+    if (members?.every((member) => member.isLiteralType() && !member.isBooleanLiteralType())) facts.add(`${subject}: has ${members.length} members`);
     if (!isTypeOnly) for (const base of type.getBaseTypes() ?? []) facts.add(`${subject}: extends ${base.getSymbol()!.name}`);
   }
 }

@@ -22,7 +22,6 @@ from ._tasks.options import (
     TaskDefaults,
     TaskOptions,
     app_names,
-    check_fixed_behaviour,
     check_switch,
     check_values,
     with_defaults,
@@ -106,8 +105,6 @@ class App:
             64 MiB, and 0 turns the cache off.
         eager: Runs each job inside the call that publishes it, without a broker or a worker. With
             "raise", the publish also raises the exception of a job that ends dead.
-        edition: Has no effect. Only "0.9" is accepted.
-        check_replay: Has no effect, because replays are always checked. False is an error.
         **options: The token, TLS and the timeout: see `ClientOptions`.
     """
 
@@ -127,12 +124,9 @@ class App:
         defaults: TaskDefaults | None = None,
         replay_cache_bytes: int = REPLAY_CACHE_BYTES,
         eager: bool | Literal["raise"] = False,
-        edition: str | None = None,
-        check_replay: bool = True,
         **options: Unpack[ClientOptions],
     ) -> None:
         hide_token(options)
-        check_fixed_behaviour({"edition": edition, "check_replay": check_replay, **options})
         check_switch("strict", strict)
         check_type("name", name, str, "pass a str")
         check_type("history_steps", history_steps, int, "pass True or False")
@@ -227,7 +221,6 @@ class App:
         self, name: str | None, options: TaskOptions, has_body: bool, function: Callable[..., Any]
     ) -> Task[..., Any]:
         name = _default_name(function) if name is None else name
-        check_fixed_behaviour(options)
         options = with_defaults(options, self._registry.defaults)
         if (is_strict := options.get("strict")) is None:
             is_strict = self._registry.connection.strictness.is_strict
@@ -448,18 +441,13 @@ class App:
         return list(answer["changes"])
 
     @contextlib.contextmanager
-    def testing(self, *, like_worker: bool = True) -> Iterator[Recorder]:
+    def testing(self) -> Iterator[Recorder]:
         """Record the publishes of all threads during a `with` block, without using a broker.
 
         The recorder runs the jobs that a worker with one slot would run, in its order. Delays and
         backoffs pass in virtual time, and priorities, expiry and the queue's order apply. Jobs do
         not see the test's context variables. In Django, a task's `on_commit` callbacks run too.
-
-        Args:
-            like_worker: Has no effect, because tests always have this order. False is an error.
         """
-        if not like_worker:
-            raise ValueError("a test always runs jobs as a worker would: remove like_worker=False")
         fake = FakeBroker(self._registry, keeps_order=True)
         connection = self._registry.connection
         before, connection.fake = connection.fake, fake

@@ -79,7 +79,6 @@ class MortarMQDurability(durable.BaseDurabilityCapability[AgentDepsT]):
         approval_timeout: Denies a tool call that nobody has approved within this time.
         models: Further models that a run may choose, by name.
         event_stream_handler: Gets the run's events inside steps, and replaces `stream`.
-        typed_results: Has no effect, because results always have their types. False is an error.
     """
 
     engine_spec = durable.DurabilityEngineSpec(
@@ -105,15 +104,12 @@ class MortarMQDurability(durable.BaseDurabilityCapability[AgentDepsT]):
         name: str | None = None,
         stream: bool | None = None,
         require_end: bool = True,
-        typed_results: bool = True,
         metered: bool = True,
         model_options: StepOptions | None = None,
         approval_timeout: float | timedelta | str | None = None,
         models: Mapping[str, Model] | None = None,
         event_stream_handler: EventStreamHandler[AgentDepsT] | None = None,
     ) -> None:
-        if not typed_results:
-            raise ValueError("a tool's result always has its type: remove typed_results=False")
         handler = event_stream_handler or (pass_events_on if stream or stream is None else None)
         super().__init__(name=name, models=models, event_stream_handler=handler)
         self._model_options: StepOptions = {"metered": metered, **(model_options or {})}

@@ -4,7 +4,6 @@ import { Decline, Reject } from "../common/control.js";
 import type { Delivery } from "../common/delivery.js";
 import { millis, type Duration } from "../common/duration.js";
 import { invalid, InvalidError, withCallersStack } from "../common/errors.js";
-import { withoutFormerOptions, type FormerOptions } from "../common/former-options.js";
 import { publishingFor } from "../common/provenance.js";
 import { Log, logLevels, type Logger, type LogLevel } from "../common/log.js";
 import { checkFlag, isOn, refuseUnknown } from "../common/options.js";
@@ -108,7 +107,7 @@ export interface StandIn extends QueueStandIn {
   replaysSteps: boolean;
 }
 
-export interface AppOptions extends ClientOptions, FormerOptions {
+export interface AppOptions extends ClientOptions {
   /**
    * The app's name. It marks the app's schedules and subscribers, so that the broker can tell them from
    * those of other apps. No other app on the broker may have the same name.
@@ -430,10 +429,9 @@ export class Registry {
       throw invalid(`the name of a task must have 1 to 255 bytes, not be ${inspect(name)}`);
     }
     this.#claim(name);
-    const own = inTask(name, () => withoutFormerOptions(options));
-    refuseUnknown(`the task ${name}`, own, taskOptions);
+    refuseUnknown(`the task ${name}`, options, taskOptions);
     return inTask(name, () =>
-      this.#define(name, withDefaults(own, this.defaults), runOptions(own, this.defaults)),
+      this.#define(name, withDefaults(options, this.defaults), runOptions(options, this.defaults)),
     );
   }
 

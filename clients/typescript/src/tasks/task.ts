@@ -1,5 +1,4 @@
 import { toDate, type Duration } from "../common/duration.js";
-import type { FormerOptions } from "../common/former-options.js";
 import { invalid } from "../common/errors.js";
 import type { JobHistory } from "../common/history.js";
 import type { JobInfo, Question } from "../common/info.js";
@@ -52,7 +51,7 @@ import { checkResultOf } from "./owners.js";
 import { publishMany, type OptionsOfItems } from "./publish-many.js";
 import { ownAttemptsHeader, type RejectOn, type RetryOn } from "./reject-on.js";
 
-export interface TaskOptions extends JobOptions, HookOptions, FormerOptions {
+export interface TaskOptions extends JobOptions, HookOptions {
   /**
    * The names that this task had before. The task also runs the jobs that were published under
    * those names, and a suspended parent workflow accepts it as the same child task.

@@ -22,7 +22,7 @@ func TestHeldJobs(t *testing.T) {
 	b.steps([]step{{"topics create q --queue --partitions 1 --set history_ms=7d --set keep_finished_ms=1s", exitOK, "created"}})
 	var skipsApproval atomic.Bool
 	refund := task.Define[map[string]int, int]("refund", task.Options{Queue: "q"})
-	app := task.NewApp(testbroker.Dial(t, b.addr, ""), task.AppOptions{Strict: true, CheckReplay: true, Version: "v2"})
+	app := task.NewApp(testbroker.Dial(t, b.addr, ""), task.AppOptions{Version: "v2"})
 	refund.Handle(app, func(ctx context.Context, args map[string]int) (int, error) {
 		if !skipsApproval.Load() {
 			if _, _, err := task.WaitForSignal[bool](ctx, "approval", task.SignalOptions{}); err != nil {

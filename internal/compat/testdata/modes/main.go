@@ -12,6 +12,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log"
@@ -29,11 +30,13 @@ import (
 
 var (
 	stage, mode = os.Getenv("STAGE"), os.Getenv("MODE")
-	modes       = map[string]task.AppOptions{
-		"strict":  {Strict: true},
-		"checked": {Strict: true, CheckReplay: true},
-		"0.8":     {Edition: "0.8"},
-		"0.9":     {Edition: "0.9"},
+	// These are JSON, because only the AppOptions of 0.11.0 have the fields.
+	modes = map[string]string{
+		"plain":   `{}`,
+		"strict":  `{"Strict": true}`,
+		"checked": `{"Strict": true, "CheckReplay": true}`,
+		"0.8":     `{"Edition": "0.8"}`,
+		"0.9":     `{"Edition": "0.9"}`,
 	}
 	options   = task.Options{Queue: "go-" + mode, Backoff: 24 * time.Hour, BackoffMax: 24 * time.Hour}
 	part      = task.Define[piece, int]("part", options)
@@ -354,7 +357,9 @@ func main() {
 	}
 	var opt task.AppOptions
 	if stage == "before" {
-		opt = modes[mode]
+		if err := json.Unmarshal([]byte(modes[mode]), &opt); err != nil {
+			log.Fatal(err)
+		}
 	}
 	opt.Version = stage
 	app := task.NewApp(c, opt)

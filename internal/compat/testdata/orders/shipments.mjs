@@ -29,7 +29,7 @@ const pack = app.task("pack", { queue }, async ({ shipment }, job) => {
   return shipment;
 });
 
-const ship = app.task("ship", { queue, edition: "0.9" }, async ({ shipment }, job) => {
+const ship = app.task("ship", { queue }, async ({ shipment }, job) => {
   await job.write("begun");
   await notedStep(job, shipment, "charge");
   const packed = await job.call("child", pack, { shipment });

@@ -39,7 +39,7 @@ def pack(shipment: int) -> int:
     return shipment
 
 
-@app.task("ship", queue=QUEUE, edition="0.9")
+@app.task("ship", queue=QUEUE)
 def ship(shipment: int) -> None:
     job = mortarmq.current_job()
     job.write("begun")

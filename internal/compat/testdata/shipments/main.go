@@ -25,7 +25,7 @@ type parcel struct{ Shipment int }
 var (
 	db    *pgxpool.Pool
 	pack  = task.Define[parcel, int]("pack", task.Options{Queue: queue})
-	ship  = task.Define[parcel, task.None]("ship", task.Options{Queue: queue, Edition: "0.9"})
+	ship  = task.Define[parcel, task.None]("ship", task.Options{Queue: queue})
 	quote = task.Define[task.None, int]("quote", task.Options{Queue: queue})
 )
 

@@ -112,10 +112,6 @@ class TaskOptions(JobOptions, total=False):
     """
     restart_for_signals: bool
     """Restarts a job, instead of ending it, if it has consumed a signal and more are waiting."""
-    edition: str | None
-    """Has no effect. Only "0.9" is accepted."""
-    check_replay: bool | None
-    """Has no effect, because replays are always checked. False is an error."""
 
 
 class StepOptions(TypedDict, total=False):
@@ -200,26 +196,6 @@ class CallOptions(JobOptions, total=False):
 def check_switch(name: str, value: object) -> None:
     if not isinstance(value, bool):
         raise TypeError(f"{name} is True or False, not {value!r}")
-
-
-def check_fixed_behaviour(options: Mapping[str, object]) -> None:
-    """Reject the options that ask for behaviour which the library does not have."""
-    if (edition := options.get("edition")) not in (None, "0.9"):
-        raise ValueError(f"there is no edition {edition!r}: remove the option edition")
-    if options.get("without") is not None:
-        raise TypeError(
-            "the option without does not exist: remove it. To turn a default off, use"
-            " App(defaults=dict(inherit_key=False, timeout_per_step=False)) or the same options on"
-            " a task, App(history_steps=False, reject_retired=False, strict=False), or"
-            " handle.result(follow_retries=False), each with only the options that you need"
-        )
-    if (check_replay := options.get("check_replay")) is not None:
-        check_switch("check_replay", check_replay)
-        if not check_replay:
-            raise ValueError(
-                "replays are always checked: remove check_replay=False. To change a workflow, use"
-                " patches, as in job.patched(...), or list a removed call in retired_calls"
-            )
 
 
 def with_defaults(options: TaskOptions, defaults: TaskDefaults) -> TaskOptions:
