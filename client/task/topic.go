@@ -3,7 +3,6 @@ package task
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"maps"
@@ -12,6 +11,7 @@ import (
 	"strconv"
 	"sync/atomic"
 	"time"
+	"uuid"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/wire"
@@ -177,14 +177,8 @@ func (t *topicDefinition) message(ctx context.Context, app *App, event pointer, 
 	}
 	// Always overwrite the id header. A subscriber may pass on the headers of
 	// another event, which include that event's id.
-	m.Headers.Set(eventIDHeader, cmp.Or(m.ID, randomUUID()))
+	m.Headers.Set(eventIDHeader, cmp.Or(m.ID, uuid.NewV4().String()))
 	return m, nil
-}
-
-func randomUUID() string {
-	var id [16]byte
-	_, _ = rand.Read(id[:]) // it never fails
-	return formatUUID(id[:], 4)
 }
 
 func (t *topicDefinition) publishVia(ctx context.Context, app *App, event pointer, opt *EventOptions, via sender) (string, error) {

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"time"
+	"uuid"
 
 	"github.com/mortarmq/mortarmq/client"
 	"github.com/mortarmq/mortarmq/client/task/internal/replay"
@@ -49,7 +50,7 @@ func StepKey(ctx context.Context) string {
 }
 
 // urlNamespace is the UUID of the URL namespace from RFC 9562, section 6.6.
-const urlNamespace = "\x6b\xa7\xb8\x11\x9d\xad\x11\xd1\x80\xb4\x00\xc0\x4f\xd4\x30\xc8"
+var urlNamespace = uuid.MustParse("6ba7b811-9dad-11d1-80b4-00c04fd430c8")
 
 // UUID returns an id that is the same for name in each run of the current job,
 // and differs after a restart. Like StepKey, it is derived from the workflow's
@@ -67,13 +68,14 @@ func UUID(ctx context.Context, name string) string {
 }
 
 func uuid5(name string) string {
-	id := sha1.Sum([]byte(urlNamespace + name))
+	id := sha1.Sum(append(urlNamespace[:], name...))
 	return formatUUID(id[:], 5)
 }
 
+// formatUUID turns the first 16 bytes of a hash into a UUID.
 func formatUUID(id []byte, version byte) string {
 	id[6], id[8] = id[6]&0x0f|version<<4, id[8]&0x3f|0x80 // the version and the variant
-	return fmt.Sprintf("%x-%x-%x-%x-%x", id[:4], id[4:6], id[6:8], id[8:10], id[10:16])
+	return uuid.UUID(id).String()
 }
 
 // savedTime is the value that Now saves in its step. It is a distinct type so

@@ -6,9 +6,9 @@ package sqsid
 import (
 	"crypto/sha256"
 	"encoding/binary"
-	"encoding/hex"
 	"fmt"
 	"strconv"
+	"uuid"
 
 	"github.com/mortarmq/mortarmq/wire"
 )
@@ -24,7 +24,10 @@ func New(seed string, partition uint16, sequence uint64) string {
 	b := append(make([]byte, 0, 64), seed...)
 	b = binary.BigEndian.AppendUint16(b, partition)
 	sum := sha256.Sum256(binary.BigEndian.AppendUint64(b, sequence))
-	return UUID(binary.BigEndian.Uint64(sum[:]), binary.BigEndian.Uint64(sum[8:]))
+	id := uuid.UUID(sum[:16])
+	id[6] = id[6]&0x0F | 0x40                                                    // version 4
+	binary.BigEndian.PutUint64(id[8:], binary.BigEndian.Uint64(id[8:])>>2|1<<63) // the variant
+	return id.String()
 }
 
 // Of returns the MessageId of a stored message, which may have been moved to a
@@ -43,19 +46,4 @@ func Of(topic string, partition uint16, sequence, producer uint64, header func(n
 		seed = fmt.Sprint(producer, " ", topic)
 	}
 	return New(seed, partition, sequence)
-}
-
-// UUID formats 122 of the 128 bits in high and low as a UUID of version 4.
-func UUID(high, low uint64) string {
-	var raw [16]byte
-	binary.BigEndian.PutUint64(raw[:], high&^0xF000|0x4000)
-	binary.BigEndian.PutUint64(raw[8:], low>>2|1<<63)
-	text := make([]byte, 0, 36)
-	for i := range raw {
-		if i == 4 || i == 6 || i == 8 || i == 10 {
-			text = append(text, '-')
-		}
-		text = hex.AppendEncode(text, raw[i:i+1])
-	}
-	return string(text)
 }

@@ -7,15 +7,14 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"time"
+	"uuid"
 
 	"github.com/mortarmq/mortarmq/client/admin"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
 	"github.com/mortarmq/mortarmq/wire/api"
-	"github.com/mortarmq/mortarmq/wire/sqsid"
 )
 
 // A message move task runs in steps on the node that received the request. Each
@@ -196,7 +195,7 @@ func (r request) newMover(in *startInput) (*mover, queue, error) {
 		return nil, q, err
 	}
 	t := task{
-		id: sqsid.UUID(rand.Uint64(), rand.Uint64()), Status: statusRunning, Rate: valueOr(in.MaxNumberOfMessagesPerSecond, 0),
+		id: uuid.NewV4().String(), Status: statusRunning, Rate: valueOr(in.MaxNumberOfMessagesPerSecond, 0),
 		ToMove: q.Ready + q.Blocked + q.Delayed, Started: time.Now().UnixMilli(),
 	}
 	if in.DestinationArn != "" {

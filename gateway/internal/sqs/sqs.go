@@ -12,18 +12,17 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"math/rand/v2"
 	"net/http"
 	"regexp"
 	"slices"
 	"strings"
 	"sync/atomic"
+	"uuid"
 
 	"github.com/mortarmq/mortarmq/gateway/internal/httpio"
 	"github.com/mortarmq/mortarmq/gateway/internal/service"
 	"github.com/mortarmq/mortarmq/internal/boundedjson"
 	"github.com/mortarmq/mortarmq/wire/permission"
-	"github.com/mortarmq/mortarmq/wire/sqsid"
 )
 
 const (
@@ -265,7 +264,7 @@ func Fail(r *httpio.Request, err error) {
 const requestIDHeader = "X-Amzn-Requestid"
 
 func setRequestID(r *httpio.Request) {
-	r.W.Header()[requestIDHeader] = []string{sqsid.UUID(rand.Uint64(), rand.Uint64())}
+	r.W.Header()[requestIDHeader] = []string{uuid.NewV4().String()}
 }
 
 func requestID(r *httpio.Request) string { return r.W.Header().Get(requestIDHeader) }

@@ -9,7 +9,6 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"encoding/pem"
-	"fmt"
 	"maps"
 	"net/http"
 	"net/http/httptest"
@@ -19,6 +18,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+	"uuid"
 
 	"github.com/go-jose/go-jose/v4"
 	"github.com/go-jose/go-jose/v4/jwt"
@@ -70,9 +70,7 @@ func (k Key) SignInDialect(role string) string {
 // Groups returns group ids as Entra sends them: UUIDs, which hardly compress.
 func Groups(count int) (ids []string) {
 	for range count {
-		var b [16]byte
-		rand.Read(b[:])
-		ids = append(ids, fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:]))
+		ids = append(ids, uuid.NewV4().String())
 	}
 	return ids
 }
