@@ -137,13 +137,14 @@ func (r *run) findDrivers(ctx context.Context, clients string) (d drivers, err e
 	d.env = []string{
 		"BENCH_PEERS=" + d.peers, "BENCH_BUILD=" + d.build,
 		"PYTHONPYCACHEPREFIX=" + filepath.Join(d.peers, "pycache"), "PYTHONDONTWRITEBYTECODE=", // cached bytecode speeds up starts
+		"NODE_PATH=" + filepath.Join(d.peers, "node/node_modules"), // for the library's parser
 		"PYTHONPATH=" + d.sources + ":" + filepath.Join(clients, "python/src"),
 	}
 	if !d.has(bullMQ) {
 		return d, nil
 	}
 	build := exec.CommandContext(ctx, "node", filepath.Join(clients, "typescript/build.cjs"), filepath.Join(d.build, "mortarmq"))
-	build.Env = append(os.Environ(), "NODE_PATH="+filepath.Join(d.peers, "node/node_modules"))
+	build.Env = append(os.Environ(), d.env...)
 	if out, err := build.CombinedOutput(); err != nil {
 		return d, fmt.Errorf("building the TypeScript client: %w\n%s", err, out)
 	}

@@ -15,6 +15,7 @@ const common = {
   platform: "node",
   target: "node26",
   packages: "external",
+  external: ["*/parser.cjs"],
   alias: { "http-parser-js": parser },
 };
 
@@ -49,6 +50,12 @@ buildSync({
   outdir,
   format: "cjs",
   outExtension: { ".js": ".cjs" },
+});
+// It stays a file of its own, so that only a process with workflows loads the packages behind it.
+buildSync({
+  ...common,
+  entryPoints: ["src/workflows/parser.cts"],
+  outfile: join(outdir, "parser.cjs"),
 });
 const command = { worker: "src/command/main.ts", "worker-process": "src/command/child-main.ts" };
 buildSync({ ...common, entryPoints: command, define, outdir, format: "esm" });

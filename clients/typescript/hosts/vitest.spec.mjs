@@ -29,12 +29,12 @@ test("a simulation finds a repeated call of a mock, with fake timers", async () 
 test("a test replays each step, with fake timers", async () => {
   vi.useFakeTimers();
   const app = new App();
+  const add = (sum) => void (sum.total += 7); // the handler's text does not show this change
   const order = app.task("order", {}, async (_, job) => {
-    let total = 0;
-    const add = (n) => (total += n); // the step's own source does not show this change
-    await job.step("add", () => void add(7));
+    const sum = { total: 0 };
+    await job.step("add", () => add(sum));
     await job.step("mail", () => {});
-    return total;
+    return sum.total;
   });
   app.testing();
   expect(await (await order.publish({})).result()).toBe(0);

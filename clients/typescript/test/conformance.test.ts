@@ -469,9 +469,12 @@ class World implements Surroundings {
       const run = (this.#runs.get(label) ?? 0) + 1;
       this.#runs.set(label, run);
       this.#jobs.set(label, task.job(job.id, { queue: job.queue }));
-      return new Run(this, job, { data: null, order: null, ...others, n, run, label }).script(
-        script,
-      );
+      const running = new Run(this, job, { data: null, order: null, ...others, n, run, label });
+      const lines: number[] = [];
+      running.mutate = (step) => job.step(step, () => lines.push(120));
+      const result = await running.script(script);
+      assert.ok(lines.length <= 1);
+      return result;
     });
     this.tasks.set(name, task);
   }

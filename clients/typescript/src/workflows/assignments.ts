@@ -1,87 +1,241 @@
-// Finds a variable of a handler that one of its steps changes. A replay skips the step, and would
-// continue with the old value. A program cannot look into a closure, so this reads the source.
-import { closingOf, commentsAndTexts, outlineOf, statementBefore } from "./code.js";
+// Finds a variable of a handler that one of its steps changes, and that the handler uses outside
+// that step. A replay skips the step, and would continue with the old value. A program cannot look
+// into a closure, so this reads the source.
+import type { AnyNode, MemberExpression } from "acorn";
+import {
+  ancestorsOf,
+  branchesOf,
+  calleeOf,
+  callOn,
+  codeOf,
+  functionAround,
+  isCallOf,
+  isDropped,
+  isFunction,
+  isLog,
+  isWithin,
+  keyOf,
+  memberOf,
+  returnerOf,
+  takerOf,
+  valueOf,
+  writerOf,
+  type Call,
+  type Code,
+  type Node,
+  type Variable,
+} from "./code.js";
 
-const members = String.raw`(?:\.[\w$]+|\[[^\]]*\])*?`;
-const assigns = "=(?![=>])";
-const updates = String.raw`[-+*/]=|\+\+|--`;
-const inserts = String.raw`\.(?:push|unshift|set|add)\(`;
-// A minifier gives many variables the same letter, so names of one character are left out.
-const changes = new RegExp(
-  String.raw`(?<![\w$.])([a-z_$][\w$]+)(${members})\s*(?:${assigns}|${updates}|(${inserts}))`,
-  "gi",
-);
-/** Begins code that decides no result: logging, and the cleanup that each run does for itself. */
-const aside = /\b(?:console|log|logger)(?:\.\w+)?\(|\bclear(?:Interval|Timeout)\(|\bfinally\s*\{/;
-const found = new Map<string, Map<string, string | undefined>>();
+const closing = /^(close|end|release|destroy|dispose|disconnect|quit|rollback)$/;
+const found = new Map<string, Map<string, Verdict[]>>();
 
-/** Returns a variable that the function `step` changes, and that the `handler` around it reads. */
-export function findAssigned(handler: string, step: string): string | undefined {
-  const ofHandler = found.getOrInsertComputed(handler, () => new Map());
-  return ofHandler.getOrInsertComputed(step, () => search(codeOf(handler), codeOf(step)));
+/** What a function of the handler changes, and the name of its step if that is a literal. */
+interface Verdict {
+  step: unknown;
+  variable: string | undefined;
 }
 
-function search(handler: string, step: string): string | undefined {
-  const start = handler.indexOf(step);
-  if (start < 0) return undefined;
-  const [before, after] = [handler.slice(0, start), handler.slice(start + step.length)];
-  for (const { 1: variable, 2: member, 3: insertion, index } of step.matchAll(changes)) {
-    if (mayBeSkipped(step.slice(0, index))) continue;
-    const name = String.raw`(?<![\w$]|[^.]\.)${RegExp.escape(variable!)}(?![\w$])`;
-    const has = (code: string, pattern: string) => new RegExp(pattern).test(code);
-    // A module's counter or cache is not the workflow's state.
-    const isOwn = countDeclarations(before, name) === 1 && countDeclarations(handler, name) === 1;
-    // Any other object may be a row that each run loads again, or have an `add` of its own.
-    const literal = member ? "[[{]" : "\\[";
-    const isPlain = has(before, String.raw`${name}\s*=\s*(?:${literal}|new (?:Map|Set)\b)`);
-    if (!isOwn || ((member || insertion) && !isPlain)) continue;
-    const isClosed = has(handler, String.raw`${name}\??\.(?:close|end|release|destroy|rollback)\(`);
-    const statement = statementBefore(before);
-    const isReturned =
-      has(statement, `${name}[^(]*=`) ||
-      (statement.includes("=@") && has(step, String.raw`\breturn\b[^;]*${name}`));
-    if (isClosed || isReturned) continue;
-    if (has(before, String.raw`\bwhile\s*\([^{;]*${name}`) || reads(after, name)) return variable;
+/** Returns a variable that `run`, the function of the step `name`, changes and `handler` uses. */
+export function findAssigned(handler: string, run: string, name: string): string | undefined {
+  const ofHandler = found.getOrInsertComputed(handler, () => new Map());
+  const verdicts = ofHandler.getOrInsertComputed(run, () => judge(handler, run));
+  // Several steps may have the same text, above all after minifying.
+  return verdicts.find(({ step = name, variable }) => variable && step === name)?.variable;
+}
+
+function judge(handler: string, run: string): Verdict[] {
+  const code = handler.includes(run) ? codeOf(handler) : undefined;
+  if (!code) return [];
+  const isRun = (node: Node) => isFunction(node) && code.text.slice(node.start, node.end) === run;
+  return code.nodes.filter(isRun).map((step) => {
+    const name = isStep(step) ? (step.parent as Call).arguments[0] : undefined;
+    return {
+      step: name?.type === "Literal" ? name.value : undefined,
+      variable: search(code, step),
+    };
+  });
+}
+
+const isStep = (node: Node): boolean => isCallOf(node.parent, /^step$/);
+
+function search(code: Code, step: Node): string | undefined {
+  const variables = [...new Set(code.variables.values())];
+  // The step also runs the handler's own functions that it names.
+  const parts = new Set([step]);
+  for (const part of parts)
+    for (const { func, mentions } of variables)
+      if (func && mentions.some((node) => isWithin(node, part))) parts.add(func);
+  const isInStep = (node: Node) => parts.values().some((part) => isWithin(node, part));
+  // Such a function is not the step's alone if other code calls it too.
+  const shared = variables.filter(
+    ({ func, mentions }) =>
+      func && func !== step && mentions.some((node) => !isInStep(node) && !writerOf(node)),
+  );
+  const callers = variables.find(({ func }) => func === step)?.mentions.filter((n) => !writerOf(n));
+  const site = callers?.length === 1 ? callers[0]! : step;
+
+  return variables.find((variable) => {
+    const { scope, mentions } = variable;
+    if (!isWithin(step, scope) || isWithin(scope, step)) return false;
+    const repeats = (callers?.length ?? 0) > 1 || mayRepeat(site, scope);
+    const mayFollow = (node: Node) => {
+      if (repeats || shared.some(({ func }) => isWithin(node, func!))) return true;
+      const around = functionAround(node)!;
+      const isInPlace = isWithin(site, around) || isStep(around);
+      return !isInStep(node) && (node.start >= site.end || !isInPlace);
+    };
+    const changes = mentions.filter((node) => isInStep(node) && changeAt(node, variable));
+    return changes.some((change) => {
+      const places = placesOf(variable, change);
+      const isStale = staleAfter(site, places);
+      return places.some((node) => mayFollow(node) && isStale(node) && isUse(code, node, variable));
+    });
+  })?.name;
+}
+
+/** Reports whether `node` may run again while a variable of `scope` keeps its value. */
+function mayRepeat(node: Node, scope: Node): boolean {
+  const between = ancestorsOf(node).filter((outer) => !isWithin(scope, outer));
+  const repeats = (outer: Node) => isFunction(outer) || /^(For|While|DoWhile)/.test(outer.type);
+  return scope.type === "ForStatement" || between.some(repeats);
+}
+
+/**
+ * Returns the expression that assigns the variable at `node`, or that adds to a collection in it
+ * which the handler has created. Any other object may be a row that each run loads again, or have
+ * an `add` of its own.
+ */
+function changeAt(node: Node, { mentions }: Variable): Node | undefined {
+  if (writerOf(node)) return writerOf(node);
+  let values: AnyNode[] = mentions.flatMap((mention) => valueOf(mention) ?? []);
+  for (let member; values.length > 0; node = member) {
+    const isObject = values.some(({ type }) => type === "ObjectExpression");
+    const isCollection = values.some(
+      (value) => value.type === "ArrayExpression" || /^(Array|Map|Set)$/.test(calleeOf(value)),
+    );
+    const { parent } = node;
+    if (isObject && calleeOf(parent) === "Object.assign" && (parent as Call).arguments[0] === node)
+      return parent;
+    if (!(member = memberOf(node))) break;
+    if ((isObject || isCollection) && writerOf(member)) return writerOf(member);
+    if (isCollection) return callOn(node, /^(push|unshift|add|set)$/);
+    const key = keyOf(member);
+    values = values
+      .flatMap((value) => (value.type === "ObjectExpression" ? value.properties : []))
+      .flatMap((each) => (each.type === "Property" ? [each] : []))
+      .flatMap((each) => (key === undefined || keyOf(each) === key ? [each.value] : []));
   }
   return undefined;
 }
 
-/**
- * Reports whether a function that begins with `code` may never run what follows. A job in which the
- * change has not happened must not be held.
- */
-function mayBeSkipped(code: string): boolean {
-  const body = outlineOf(code).replace(/^[^]*?(?:=>|\{)/, "");
-  const enclosing = body.replace(/[^;{}]*(?:;|\{\})/g, "");
-  const branching = /\b(?:if|else|catch|switch|function)\b|=>|&&|\|\||\?/;
-  return branching.test(enclosing) || /\b(?:return|continue)\b[^]*[;}]/.test(code);
-}
-
-/** Reports whether `code` reads the variable before it sets it anew. */
-function reads(code: string, name: string): boolean {
-  const use = String.raw`${name}(?!\s*:|${members}\s*(?:${updates}|${inserts}))`;
-  const first = new RegExp(String.raw`${use}(${members}\s*(?:\?\?|\|\|)?${assigns})?`).exec(code);
-  return first !== null && !first[1];
-}
-
-/** Counts the variables, parameters and destructured fields that seem to have this name. */
-function countDeclarations(code: string, name: string): number {
-  const forms = [
-    String.raw`\b(?:let|var|const)\s+(?:[\w$]+\s*(?:=[^,;()[\]{}]*)?,\s*)*${name}`,
-    String.raw`\b(?:let|var|const)\s*[[{][^=;]*${name}`,
-    String.raw`${name}(?:[^();]*\))?\s*=>`,
-  ];
-  return code.match(new RegExp(forms.join("|"), "g"))?.length ?? 0;
-}
-
-/** Removes comments, texts and each `aside`, but keeps the expressions of template literals. */
-function codeOf(source: string): string {
-  let code = source.replace(commentsAndTexts, (text, quote) =>
-    quote === "`" ? `(${text.match(/(?<=\$\{)[^}]*/g) ?? ""})` : "",
+/** Returns the expressions that may see a change. Other fields of an object do not. */
+function placesOf({ mentions }: Variable, change: Node): Node[] {
+  const isObject = mentions.some((node) => valueOf(node)?.type === "ObjectExpression");
+  const fieldOf = (node: Node) => (memberOf(node) && !callOn(node, /./) ? keyOf(node.parent) : "");
+  const field = isObject && fieldOf(change);
+  if (!field) return mentions;
+  return mentions.flatMap((node) =>
+    !fieldOf(node) ? [node] : fieldOf(node) === field ? [node.parent] : [],
   );
-  for (let call; (call = aside.exec(code));) {
-    const end = closingOf(code, call.index + call[0].length - 1);
-    code = code.slice(0, call.index) + code.slice(end + 1);
-  }
-  return code;
 }
+
+/** Returns a test for whether one of `places` may still have the value that the step has left. */
+function staleAfter(step: Node, places: Node[]): (place: Node) => boolean {
+  const resets = places.flatMap((node, index) => {
+    if (opensOnDemand(node, places.slice(index))) return [{ at: node.start, reset: node }];
+    const writer = writerOf(node);
+    const isSet = writer?.type === "AssignmentExpression" && writer.operator === "=";
+    return isSet ? [{ at: writer.end, reset: writer }] : [];
+  });
+  // As in `cursor = await job.step(...)`.
+  if (resets.some(({ reset }) => isWithin(step, reset))) return () => false;
+  return (place) =>
+    !resets.some(({ at, reset }) => {
+      const region = regionOf(reset);
+      const precedes = at <= place.start && isWithin(place, region);
+      if (!isWithin(step, region) || region === step) return precedes;
+      // An assignment that surely follows the step also comes before the next round of a loop.
+      return at >= step.end && (precedes || (at === reset.end && place.start < step.end));
+    });
+}
+
+/** Returns the branch, loop body or function that runs `node` whenever it runs to its end. */
+function regionOf(node: Node): Node {
+  const { parent } = node;
+  if (isFunction(parent) || parent.type === "SwitchCase") return parent;
+  const isBranch = /^(If|Conditional|Logical|Try|For|While|DoWhile)/.test(parent.type);
+  return isBranch && !branchesOf(node) ? node : regionOf(parent);
+}
+
+/**
+ * Reports whether `node` begins `pool ??= connect()` or a longer form of it: the same function only
+ * tests the variable before it assigns the result of a call.
+ */
+function opensOnDemand(node: Node, places: Node[]): boolean {
+  const own = places.filter((place) => functionAround(place) === functionAround(node));
+  const index = own.findIndex((place) => writerOf(place));
+  const target = own[index];
+  let value = target && valueOf(target);
+  if (value?.type === "AwaitExpression") value = value.argument as Node;
+  if (!value || !/^(Call|New|Import)Expression$/.test(value.type)) return false;
+  if (places.some((place) => isWithin(place, value)) || isCallOf(value, /^step$/)) return false;
+  if (index === 0) return /^(\?\?|\|\|)=$/.test((node.parent as { operator?: string }).operator!);
+  const isReused = (each: Node) => returnerOf(each) ?? each.parent.type === "ConditionalExpression";
+  return isTested(node) && own.slice(0, index).every((each) => isTested(each) || isReused(each));
+}
+
+function isTested(node: Node): boolean {
+  const isOperand = /^(Unary|Binary|Logical|Member|Chain|Assignment)/.test(node.parent.type);
+  return branchesOf(node) !== undefined || (isOperand && isTested(node.parent));
+}
+
+/** Reports whether the value at `place` decides more than a log line or the run's own cleanup. */
+function isUse(code: Code, place: Node, variable: Variable): boolean {
+  const name = code.variables.has(place) ? place : ((place as MemberExpression).object as Node);
+  const change = changeAt(name, variable) as (Node & { operator?: string }) | undefined;
+  // A further change is no use, unless the code goes on with its result, as in `send(++count)`.
+  const isBlind = change && (change.operator === "=" || !change.type.endsWith("Expression"));
+  if (change && (isBlind || isDropped(change) || returnerOf(change))) return false;
+  if (callOn(place, closing) || isClearing(place.parent)) return false;
+  return !isCleanup(code, place) && !isLogged(code, place, new Set([variable]));
+}
+
+/** Reports whether `node` is in a `finally` block that does not continue the workflow. */
+function isCleanup({ job }: Code, node: Node): boolean {
+  const block = ancestorsOf(node).find(
+    (outer) => outer.parent?.type === "TryStatement" && outer.parent.finalizer === outer,
+  );
+  const usesJob = (each: Node) => isWithin(each, block!) && keyOf(each.parent) !== "log";
+  return block !== undefined && !job?.mentions.some(usesJob);
+}
+
+/** Reports whether the value of `node` leads only to a logger's call, or to closing something. */
+function isLogged(code: Code, node: Node, seen: Set<Variable>): boolean {
+  const { parent } = node;
+  if (isLog(parent)) return (parent as Call).callee !== node;
+  if (
+    branchesOf(node)?.every(isAside) &&
+    (parent.type !== "LogicalExpression" || isDropped(parent))
+  )
+    return true;
+  const taker = takerOf(code, node);
+  if (taker) {
+    // As in `count = count + 1`. A call, however, does something with the value.
+    if (seen.has(taker)) return !/Call|Member/.test(node.type);
+    const reads = taker.mentions.filter((mention) => !writerOf(mention));
+    return reads.length > 0 && reads.every((read) => isLogged(code, read, seen.add(taker)));
+  }
+  return !/Statement|Declaration|Function|Await/.test(parent.type) && isLogged(code, parent, seen);
+}
+
+function isAside(node: AnyNode): boolean {
+  if (node.type === "BlockStatement") return node.body.every(isAside);
+  if (node.type === "UnaryExpression")
+    return node.operator === "void" && node.argument.type === "Literal";
+  if (node.type === "SequenceExpression") return node.expressions.every(isAside);
+  const { expression, argument = expression } = node as { expression?: Node; argument?: Node };
+  if (/^(ExpressionStatement|(Await|Chain)Expression)$/.test(node.type)) return isAside(argument!);
+  return isLog(node as Node) || isCallOf(node, closing) || isClearing(node);
+}
+
+const isClearing = (node: AnyNode): boolean => /^clear(Timeout|Interval)$/.test(calleeOf(node));

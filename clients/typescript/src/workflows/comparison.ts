@@ -1,5 +1,5 @@
 import { findAssigned } from "./assignments.js";
-import { digestOf, digestsOf, type Digests } from "./digest.js";
+import { digestsOf, type Digests } from "./digest.js";
 import type { Facts, Step } from "./store.js";
 import type { StepFunction } from "./types.js";
 
@@ -158,25 +158,10 @@ export class Comparison {
     }
   }
 
-  /** Names a variable that a step's function changes, and that the handler then reads. */
-  findChange(run: StepFunction<unknown>): string | undefined {
-    const name = findAssigned(this.#source(), String(run));
-    return name && `outer variable "${name}"`;
-  }
-
-  /** Wraps a step's function, so that `facts` record if the step modifies its `input`. */
-  watch(run: StepFunction<unknown>, input: unknown, facts: Facts): StepFunction<unknown> {
-    if (typeof input !== "object") return run;
-    return async (step) => {
-      const before = digestOf(input);
-      let value: unknown;
-      try {
-        return (value = await run(step));
-      } finally {
-        // A step that returns its input gives the change to a replay too.
-        if (value !== input && digestOf(input) !== before) facts.changed = "input";
-      }
-    };
+  /** Names a variable that `run`, the function of the step `name`, changes and the handler uses. */
+  findChange(name: string, run: StepFunction<unknown>): string | undefined {
+    const variable = findAssigned(this.#source(), String(run), name);
+    return variable && `outer variable "${variable}"`;
   }
 
   #onMoved(name: string, owner: string): void {

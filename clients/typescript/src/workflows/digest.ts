@@ -48,10 +48,7 @@ function contentOf(instance: object): unknown {
  * Any other value, such as a database client, is hashed as a fixed placeholder, unless `describe`
  * returns data for it. Returns undefined if the input is too large or cyclic.
  */
-export function digestOf(
-  input: unknown,
-  describe?: (instance: object) => unknown,
-): string | undefined {
+function digestOf(input: unknown, describe?: (instance: object) => unknown): string | undefined {
   let chars = 0;
   let nodes = 0;
   const leaf = (kind: string, text: string): string => {

@@ -1,101 +1,170 @@
 // Finds a missing `await` in the source of a handler. At run time, a promise that is tested for
 // truth or dropped looks like one that will be awaited later, until the effect has happened.
-import { closingOf, commentsAndTexts, statementBefore } from "./code.js";
+import type { AnyNode } from "acorn";
+import {
+  ancestorsOf,
+  branchesOf,
+  calleeOf,
+  callOn,
+  codeOf,
+  isCallOf,
+  isDropped,
+  isLog,
+  isWithin,
+  keyOf,
+  memberOf,
+  receiverOf,
+  resultOf,
+  returnerOf,
+  takerOf,
+  valueOf,
+  writerOf,
+  type Call,
+  type Code,
+  type Func,
+  type Node,
+  type Variable,
+} from "./code.js";
 
-const waits = "ask|waitForSignal|first|wait";
-const calls = `${waits}|step|options|call|start|map`;
+const waits = /^(ask|waitForSignal|first|wait)$/;
+const calls = /^(ask|waitForSignal|first|wait|step|call|start|map|now)$/;
+const chains = /^(then|catch|finally)$/;
+/** The methods that do not turn a collection into a stream. */
+const sameKind =
+  /^(filter|map|flat|flatMap|slice|concat|sort|toSorted|reverse|toReversed|values|entries|keys|take|drop)$/;
+const collections = /^(Map|Set|Map\.groupBy|Array\.from|Object\.(values|entries|keys))$/;
 const loopProblem = "forEach does not await its callbacks: use for...of, or Promise.all with map";
 const mapProblem = "it drops the promises of map: pass them to Promise.all, and await that";
-/** Matches the end of an expression that is surely no stream. */
-const collection =
-  /(?<![\w$.)\]])(?:\[\]|(?:Map\.groupBy|Object\.(?:values|entries|keys)|Array\.from|new(?:Map|Set))\(\))$/;
-/** Matches the calls at the end of a chain that do not turn a collection into a stream. */
-const sameKindCalls =
-  /(?<!\bObject)(?:\.(?:filter|map|flat|flatMap|slice|concat|sort|toSorted|reverse|toReversed|values|entries|keys|take|drop)\(\))+$/;
 const found = new Map<string, string | undefined>();
 
 /** Describes a workflow call that the handler with this `source` surely fails to await. */
-export function findMissingAwait(source: string): string | undefined {
-  if (!found.has(source)) found.set(source, search(source.replace(commentsAndTexts, "")));
-  return found.get(source);
+export const findMissingAwait = (source: string): string | undefined =>
+  found.getOrInsertComputed(source, () => search(codeOf(source)));
+
+function search(code: Code | undefined): string | undefined {
+  if (!code?.job) return undefined;
+  const { mentions } = code.job;
+  const made = mentions.flatMap((job) => callOn(callOn(job, /^options$/) ?? job, calls) ?? []);
+  for (const call of made) {
+    const method = keyOf((call as Call).callee)!;
+    if (isMisread(code, call, made, new Set()))
+      return `it uses the promise of "${method}" as its result, which in a test is always true: await it`;
+    const isUnused = takerOf(code, resultOf(call))?.mentions.every((node) => writerOf(node));
+    if (waits.test(method) && (isDropped(call) || isUnused))
+      return `it drops the promise of "${method}", and so does not wait: await it`;
+  }
+  // A function that is given the job probably makes a call too.
+  const passed = mentions.flatMap(({ parent }) => (parent.type === "CallExpression" ? parent : []));
+  const awaited = [...made, ...passed].filter((call) => isAwaited(call));
+  const isInLoop = (loop: Node) => awaited.some((call) => isWithin(call, loop));
+  return forgottenLoops(code).some(isInLoop) ? loopProblem : undefined;
 }
 
-function search(code: string): string | undefined {
-  const start = code.indexOf("(");
-  const name = /,\s*(\w+)[\s,]*$/.exec(code.slice(start, closingOf(code, start)))?.[1];
-  if (!name) return undefined;
-  const matches = (pattern: string) => [...code.matchAll(new RegExp(pattern, "g"))];
-  // Give up if the name is declared again, since a call may then belong to another variable.
-  const declarations = `\\b(?:const|let|var)\\s[^=;]*?\\b${name}\\b(?![.(])|\\b${name}\\s*=>|\\b${name}\\b[\\w\\s,}\\]]*\\)\\s*(?:=>|\\{)`;
-  if (matches(declarations).length > 1) return undefined;
-  const endOf = (match: RegExpExecArray) => closingOf(code, match.index + match[0].length - 1);
-  const isFollowedBy = (match: RegExpExecArray, next: RegExp) =>
-    next.test(code.slice(endOf(match) + 1));
+const isAwaited = (node: Node): boolean => resultOf(node).parent.type === "AwaitExpression";
 
-  const [tested] = [
-    ...matches(`(?:\\b(?:if|while)\\s*\\(|!)\\s*${name}\\.(${calls})\\(`),
-    ...matches(`\\bconst\\s+(\\w+)\\s*=\\s*${name}\\.(?:${calls})\\(`).filter(
-      (match) =>
-        matches(`\\bif\\s*\\(\\s*!?${match[1]}\\s*\\)`).length > 0 &&
-        isOnlyDeclaration(code, match[1]!),
-    ),
-  ];
-  if (tested) return `it tests the promise of "${tested[1]}", which is always true: await it`;
+/** Follows the promise at `node`, and reports whether the handler takes it for its result. */
+function isMisread(code: Code, node: Node, made: Node[], seen: Set<Variable>): boolean {
+  const promise = promiseOf(node);
+  if (isInspected(promise)) return true;
+  const variable = takerOf(code, promise);
+  if (!variable || seen.has(variable)) return false;
+  seen.add(variable);
+  const reads = variable.mentions.filter((mention) => !writerOf(mention));
+  // A variable that may also have another value can be tested to see whether it has the promise.
+  const writes = variable.mentions.filter((mention) => writerOf(mention));
+  const isPromise = (value: Node | undefined) => made.some((call) => call === value);
+  const isSure =
+    writes[0]!.parent.type === "VariableDeclarator" && writes.map(valueOf).every(isPromise);
+  const kept = reads.filter((read) => mayBeAwaited(code, read));
+  const guards = (read: Node) =>
+    branchesOf(read)?.some((branch) => kept.some((each) => isWithin(each, branch)));
+  const suspects = isSure ? reads.filter((read) => !guards(read)) : kept.length > 0 ? [] : reads;
+  return suspects.some((read) => isMisread(code, read, made, seen));
+}
 
-  const statements = matches(`[;{}]\\s*${name}\\.(${waits})\\(`);
-  const dropped = statements.find((match) => isFollowedBy(match, /^\s*[;}]/));
-  if (dropped) return `it drops the promise of "${dropped[1]}", and so does not wait: await it`;
+/** Returns the outermost expression that is still the promise at `node`, or one chained to it. */
+function promiseOf(node: Node): Node {
+  const result = resultOf(node);
+  const chained = callOn(result, chains);
+  return chained ? promiseOf(chained) : result;
+}
 
-  const usesJob = new RegExp(
-    `\\bawait\\s+(?:${name}\\s*\\.(?:${calls})\\(|[\\w.]+\\([^()]*\\b${name}\\s*[,)])`,
-  );
-  return asyncLoops(code).some(({ body }) => usesJob.test(body)) ? loopProblem : undefined;
+/** Reports whether the code tests, compares, computes with or takes apart the value of `node`. */
+function isInspected(node: Node): boolean {
+  const { parent } = node;
+  if (memberOf(node)) return !chains.test(keyOf(parent) ?? "then");
+  if (parent.type === "UnaryExpression") return !/^(void|typeof)$/.test(parent.operator);
+  if (parent.type === "BinaryExpression") {
+    // It may be compared with another promise.
+    const other = parent.left === node ? parent.right : parent.left;
+    const isConstant = /Literal|Unary/.test(other.type) || isNamed(other, "undefined");
+    return /^[!=]=/.test(parent.operator) ? isConstant : !parent.operator.startsWith("in");
+  }
+  const { test, discriminant, id, left = id } = parent as unknown as Record<string, Node>;
+  const isTakenApart = left?.type.endsWith("Pattern") && valueOf(left) === node;
+  const isTest = test === node || discriminant === node || branchesOf(node) !== undefined;
+  return isTest || isTakenApart || calleeOf(parent) === "Boolean";
+}
+
+const isNamed = (node: AnyNode, name: string): boolean =>
+  node.type === "Identifier" && node.name === name;
+
+/** Reports whether the promise at `node` is awaited, or goes where other code may await it. */
+function mayBeAwaited({ handler }: Code, node: Node): boolean {
+  const result = resultOf(node);
+  const { parent } = result;
+  if (parent.type === "LogicalExpression" && parent.operator !== "&&")
+    return !isInspected(resultOf(parent)) && !isDropped(parent);
+  if (isInspected(result) || ancestorsOf(result).some(isLog)) return false;
+  return parent.type !== "Property" || returnerOf(parent.parent) !== handler;
 }
 
 /** Describes a loop whose work the batch handler with this `source` leaves running when it returns. */
 export function findUnawaitedLoop(source: string): string | undefined {
-  const code = source.replace(commentsAndTexts, "");
-  const events = /([\w$]+)\s*(?:[,)]|=>)/.exec(code)?.[1];
-  // A promise of its own, or anything that it awaits or returns later, may wait for the callbacks.
-  const mayWait = (after: string) =>
-    /\bnew Promise\b/.test(code) || /\bawait\b|\breturn\b(?!\s*[;}])/.test(after);
-  const loops = asyncLoops(code, events).filter(({ body }) => /\bawait\b/.test(body));
-  if (loops.some(({ after }) => !mayWait(after))) return loopProblem;
-  const after = events && afterDroppedMap(source, code, events);
-  return after && !mayWait(after) ? mapProblem : undefined;
-}
+  // Most batch handlers need no parser.
+  const code = /\.(forEach|map)\s*\(\s*async\b/.test(source) ? codeOf(source) : undefined;
+  if (!code || code.nodes.some((node) => calleeOf(node) === "Promise")) return undefined;
+  const { nodes, handler } = code;
+  const events = code.variables.get(handler.params[0]!);
+  const awaits = nodes.filter(({ type }) => type === "AwaitExpression");
+  // Anything that the handler awaits or returns later may wait for the callbacks.
+  const ends = [...awaits, ...nodes.filter((node) => node.parent && returnerOf(node) === handler)];
+  const isLast = (loop: Node) =>
+    !ends.some(({ start, type }) => start >= loop.end && type !== "BlockStatement");
+  const loops = forgottenLoops(code, events).filter(isLast);
+  if (loops.some((loop) => awaits.some((node) => isWithin(node, loop)))) return loopProblem;
 
-/**
- * Returns the code that follows a statement `events.map(async ...)`. Such a statement may send a
- * metric without waiting on purpose. So it counts only if it catches no error, and if nothing else
- * uses the events.
- */
-function afterDroppedMap(source: string, code: string, events: string): string | undefined {
-  const uses = source.match(/[\w$]+(?![\w$]|\.length\b)/g)!.filter((word) => word === events);
-  const map = /\.map\s*\((?=\s*async\b)/.exec(code);
-  if (!map || uses.length > 2 || /\bcatch\b/.test(code)) return undefined;
+  // A statement `events.map(async ...)` may send a metric without waiting on purpose. So it counts
+  // only if the handler catches no error, and if nothing else uses the events.
+  const [use, ...others] =
+    events?.mentions.filter(({ parent }) => keyOf(parent) !== "length") ?? [];
+  const catches = nodes.some((node) => node.type === "CatchClause" || keyOf(node) === "catch");
+  if (!use || others.length > 0 || catches) return undefined;
+  const maps = asyncCalls(code, /^map$/).filter((map) => originOf(map) === use && isLast(map));
   // An await does not wait for the items of an array.
-  const before = code.slice(0, map.index).replace(/\bawait\b/g, " ");
-  if (statementBefore(before).replace(sameKindCalls, "") !== events) return undefined;
-  const after = code.slice(closingOf(code, map.index + map[0].length - 1) + 1);
-  return /^\s*[;}]/.test(after) ? after : undefined;
+  const isStatement = (map: Node) =>
+    (isAwaited(map) ? map.parent : map).parent.type === "ExpressionStatement";
+  return maps.some(isStatement) ? mapProblem : undefined;
 }
 
-/** Finds the calls of `forEach` with an async callback. `events` names a batch handler's array. */
-function asyncLoops(code: string, events?: string): { body: string; after: string }[] {
-  return [...code.matchAll(/\.forEach\s*\((?=\s*async\b)/g)].flatMap((match) => {
-    const head = statementBefore(code.slice(0, match.index));
-    // The forEach of a stream returns a promise, which the handler can await. An arrow function
-    // without braces returns it, unless that is the callback of another forEach.
-    const isReturned = events !== undefined && /(?<!\.forEach\((?:[\w$]+|\(\)))=>/.test(head);
-    const receiver = head.replace(sameKindCalls, "");
-    const isCollection = collection.test(receiver) || /[\w$.]*$/.exec(receiver)![0] === events;
-    if ((head.includes("@") || isReturned) && !isCollection) return [];
-    const end = closingOf(code, match.index + match[0].length - 1);
-    return [{ body: code.slice(match.index, end), after: code.slice(end) }];
+const asyncCalls = ({ nodes }: Code, method: RegExp): Node[] =>
+  nodes.filter((node) => isCallOf(node, method) && ((node as Call).arguments[0] as Func)?.async);
+
+/** Finds the calls of `forEach` with an async callback. `events` is a batch handler's array. */
+function forgottenLoops(code: Code, events?: Variable): Node[] {
+  return asyncCalls(code, /^forEach$/).filter((loop) => {
+    const origin = originOf(receiverOf(loop));
+    const isCollection =
+      origin.type === "ArrayExpression" ||
+      collections.test(calleeOf(origin)) ||
+      (events !== undefined && code.variables.get(origin) === events);
+    // The forEach of a stream returns a promise, which the handler can await. Another forEach
+    // drops what its callback returns.
+    const outer = returnerOf(loop)?.parent;
+    return isCollection || isDropped(loop) || (outer && isCallOf(outer, /^forEach$/));
   });
 }
 
-/** Reports whether no other variable or parameter seems to have this name. */
-const isOnlyDeclaration = (code: string, name: string): boolean =>
-  code.match(new RegExp(`\\b${name}\\s*(?:=(?!=)|\\)\\s*=>|of\\b)`, "g"))?.length === 1;
+/** Returns the collection or stream at the start of a chain such as `rows.filter(f).map(g)`. */
+const originOf = (node: Node): Node =>
+  isCallOf(node, sameKind) && !collections.test(calleeOf(node)) ? originOf(receiverOf(node)) : node;

@@ -344,10 +344,10 @@ export class Workflow implements Calls {
           const facts = step?.facts ? { ...step.facts } : stamp();
           Object.assign(facts, toFacts(args));
           facts.once = once;
-          facts.changed = options?.compare === false ? undefined : this.#comparison.findChange(run);
+          facts.changed =
+            options?.compare === false ? undefined : this.#comparison.findChange(given, run);
           if (facts.failure) delete facts.failure;
-          const watched = args ? this.#comparison.watch(run, options?.input, facts) : run;
-          const noted = options?.schema ? this.#notingType(name, options.schema, watched) : watched;
+          const noted = options?.schema ? this.#notingType(name, options.schema, run) : run;
           return this.#steps.run({ name, run: noted, options, facts }, saved);
         });
         if (step.state === "done") this.#testReplays?.afterStep(saved.steps.size);

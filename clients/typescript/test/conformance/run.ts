@@ -50,6 +50,8 @@ export interface Surroundings {
 
 /** One call of a task's handler. */
 export class Run {
+  /** Makes a step that appends to a list of the handler. It must be written in the handler's text. */
+  mutate: ((step: string) => Promise<unknown>) | undefined;
   readonly #world: Surroundings;
   readonly #job: Job;
   readonly #variables: Words;
@@ -266,10 +268,7 @@ export class Run {
 
   #step(s: Statement & { verb: "step" }, onBegin?: () => void): Promise<unknown> {
     const job = this.#job;
-    if (s.mutates) {
-      const lines: number[] = [];
-      return job.options({ input: lines }).step(s.subject, () => lines.push(120));
-    }
+    if (s.mutates) return this.mutate!(s.subject);
     const options = s.options && this.#world.options(this.#expand(s.options));
     const all: object | undefined = s.codec ? { ...options, ...codecOf(s.codec) } : options;
     const stepper = all ? job.options(all) : job;
