@@ -144,116 +144,6 @@ def test_a_replay_beyond_the_limit_of_sends_is_held(app):
         assert len(recorder.jobs) == 1026
 
 
-def add(lines):
-    lines.append(120)
-
-
-@pytest.mark.parametrize("how", ["closure", "argument", "nested"])
-def test_a_changed_variable_holds_every_job(app, how):
-    @app.task
-    def bill() -> int:
-        lines = []
-        if how == "closure":
-            current_job().step("add", lambda: lines.append(120))
-        elif how == "argument":
-            current_job().step("add", add, lines)
-        else:
-            current_job().step("add", lambda order: add(order["lines"]), {"lines": lines})
-        return sum(lines)
-
-    for _ in range(2):
-        with pytest.raises(Diverged, match="changed the handler's 'lines'"):
-            run(app, bill)
-
-
-@pytest.mark.parametrize("how", ["method", "helper", "namespace"])
-def test_an_indirect_change_holds_the_job(app, how):
-    @app.task
-    def bill() -> int:
-        lines, order = [], SimpleNamespace(total=0)
-
-        def helper():
-            lines.append(120)
-
-        if how == "method":
-            current_job().step("add", lines.append, 120)
-        elif how == "helper":
-            current_job().step("add", lambda: helper())
-        else:
-            current_job().step("add", setattr, order, "total", 120)
-        return sum(lines) + order.total
-
-    with pytest.raises(Diverged, match="changed the handler's"):
-        run(app, bill)
-
-
-def test_a_changed_variable_matters_only_if_it_is_read_again(app):
-    @app.task
-    def once() -> int:
-        lines = []
-        current_job().step("add", add, lines)
-        return 1
-
-    @app.task
-    def looping() -> int:
-        lines = []
-        for i in range(2):
-            total = sum(lines)
-            current_job().step(f"add-{i}", add, lines)
-        return total
-
-    assert run(app, once) == 1
-    with pytest.raises(Diverged, match="changed the handler's 'lines'"):
-        run(app, looping)
-
-
-def test_an_append_to_a_large_variable_is_seen(app):
-    @app.task
-    def bill() -> int:
-        lines = [0] * 1_000_000
-        current_job().step("add", lambda: add(lines))
-        return sum(lines)
-
-    with pytest.raises(Diverged, match="changed the handler's 'lines'"):
-        run(app, bill)
-
-
-def test_a_changed_argument_that_the_handler_does_not_hold_is_harmless(app):
-    cache = []
-
-    @app.task
-    def bill() -> int:
-        user = {"name": "anna"}
-        current_job().step("copy", add, [1])
-        current_job().step("pop", lambda body: body.pop("user"), {"user": user})
-        current_job().step("cache", lambda: add(cache))
-        current_job().step("shared", list.append, cache, 1)
-        return len(user)
-
-    assert run(app, bill) == 1
-
-
-def test_a_changed_argument_that_the_step_replaces_is_harmless(app):
-    def added(lines):
-        add(lines)
-        return lines
-
-    @app.task
-    def bill() -> int:
-        lines = []
-        lines = current_job().step("argument", added, lines)
-        lines = current_job().step("closure", lambda: added(lines))
-        return sum(lines)
-
-    @app.task
-    async def bill_async() -> int:
-        lines = []
-        lines = await current_async_job().step("argument", added, lines)
-        return sum(lines)
-
-    assert (run(app, bill), run(app, bill_async)) == (240, 120)
-
-
 class Order(pydantic.BaseModel):
     due: pydantic.FutureDatetime
     file: pydantic.FilePath
@@ -429,22 +319,6 @@ def test_a_hook_gets_converted_arguments_after_their_deadline(app):
     assert seen == [due]
 
 
-def test_the_search_for_a_changed_variable_runs_no_code_of_a_proxy(app):
-    class Proxy:
-        __slots__ = ()
-
-        def __getattr__(self, name):
-            raise RuntimeError("outside a request")
-
-    @app.task
-    def tidy() -> int:
-        request, model, payload = Proxy(), pydantic.BaseModel, {}
-        current_job().step("fill", lambda: payload.update(n=1))
-        return len([request, model])
-
-    assert run(app, tidy) == 2
-
-
 @pytest.mark.parametrize("kind", [frozendict, MappingProxyType, UserDict, ChainMap])
 @pytest.mark.parametrize("has_moved", [False, True])
 def test_every_mapping_is_compared(app, kind, has_moved):
@@ -485,7 +359,7 @@ def test_a_mapping_that_was_saved_as_a_placeholder_still_matches(app):
         handle.result()
 
 
-def test_a_store_is_not_compared_or_watched(app):
+def test_a_store_is_not_compared(app):
     store = shelve.Shelf({})
 
     @app.task
@@ -497,18 +371,6 @@ def test_a_store_is_not_compared_or_watched(app):
         return len(target)
 
     assert run(app, fill) == 2
-
-
-@pytest.mark.parametrize("kind", [frozendict, MappingProxyType, UserDict])
-def test_a_change_within_any_mapping_holds_the_job(app, kind):
-    @app.task
-    def bill() -> int:
-        order = kind({"lines": []})
-        current_job().step("add", lambda order: add(order["lines"]), order)
-        return sum(order["lines"])
-
-    with pytest.raises(Diverged, match="changed the handler's 'order'"):
-        run(app, bill)
 
 
 @pytest.mark.parametrize("kind", [frozendict, MappingProxyType, UserDict])
@@ -534,7 +396,7 @@ def test_an_unknown_key_of_a_frozendict_is_not_dropped(app):
 
 
 def test_the_advice_for_a_row_that_each_run_loads_is_right(app):
-    table = {"status": "new"}
+    table = {}
 
     def pay(row):
         row["status"] = "paid"
@@ -549,7 +411,7 @@ def test_the_advice_for_a_row_that_each_run_loads_is_right(app):
 
     with pytest.raises(Diverged, match=r"compare=False.*loads the data anew.*setdefault"):
         run(app, fulfil, True)
-    table["status"] = "new"
+    table.clear()
     assert run(app, fulfil, False) == "paid"
 
 

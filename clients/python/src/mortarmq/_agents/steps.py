@@ -20,7 +20,7 @@ from .._convert.parts import is_mapping
 from .._job import Reject, RetryLater, StepFailed, is_plain_failure
 from .._tasks.options import StepOptions
 from .._values import JSON
-from .._workflows.changes import is_handler_variable
+from .._workflows.frames import is_handler_variable
 from .._workflows.job import current_async_job, held_of, workflow_of
 from .._workflows.run import running_step
 from .._workflows.step import ERROR_DETAILS

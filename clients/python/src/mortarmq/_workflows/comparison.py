@@ -13,7 +13,7 @@ from .._tasks.definition import Definition
 from .._tasks.options import StepOptions
 from .._tasks.task import Arguments, given_of
 from .._values import JSON
-from .changes import is_literal
+from .frames import is_literal
 from .sequencer import Sequencer
 
 #: The placeholder for the input of a call that has no arguments, or has `compare=False`.

@@ -97,17 +97,6 @@ class Step:
         if options and options.get("at_most_once") and run.job.backend:
             self.facts["once"] = True
 
-    def _watch(self) -> Watch | None:
-        job, function = self._run.job, self._function
-        if not job.backend or self._options.get("compare") is False:
-            return None
-        arguments = [*function.args, *function.keywords.values(), self._options.get("input")]
-        arguments.append(getattr(function.func, "__self__", None))  # the object of a method
-        has_closure = getattr(function.func, "__closure__", None)
-        if not has_closure and SCALARS.issuperset(map(type, arguments)):
-            return None
-        return Watch(job, function.func, arguments)
-
     def _set_record(self, record: JSON) -> None:
         self.record = record
         self.has_ended = record["state"] in ("done", "caught", "failed")
@@ -151,16 +140,15 @@ class Step:
 
     async def execute(self) -> object:
         """Call the function, and note if it changes a variable of the handler."""
-        branches, watch = self._run.branches, self._watch()
+        job, branches = self._run.job, self._run.branches
+        is_watched = job.backend and self._options.get("compare") is not False
+        watch = Watch(self._function) if is_watched else None
         running = inside_step(branches.owner, self._name)
-        has_value = False
         try:
-            value = await self._execute(running)
-            has_value = True
-            return value
+            return await self._execute(running)
         finally:
             self.facts.pop("changed", None)  # left over from an earlier attempt
-            variable = watch.changed_variable(branches.are_many, has_value) if watch else ""
+            variable = watch.changed_variable(job, branches.are_many) if watch else ""
             if changed := running.changed or variable:
                 self.facts["changed"] = changed
 
