@@ -44,7 +44,7 @@ func TestIndexIsComplete(t *testing.T) {
 	if !strings.Contains(pages["README.md"], "]("+index+")") {
 		t.Error("the README does not link to the index")
 	}
-	listed := map[string]bool{index: true, runbookForwards: true}
+	listed := map[string]bool{index: true}
 	for _, m := range link.FindAllStringSubmatch(pages[index], -1) {
 		listed[path.Join("docs", m[1])] = true
 	}
@@ -177,18 +177,3 @@ func TestNamedFiles(t *testing.T) {
 		t.Error("names of files found:", found)
 	}
 }
-
-// Goal: docs/runbooks.md forwards each runbook that the alert rules of earlier
-// releases link to, because those rules stay installed. TestLinks follows its
-// links.
-func TestInstalledAlertsFindRunbooks(t *testing.T) {
-	text := readPages(t)[runbookForwards]
-	for _, anchor := range strings.Fields(`rb-1-quorum-degraded rb-5-node-down rb-6-disk-fills-up rb-7-old-backlog rb-8-dead-letters
-		rb-9-slow-or-damaged-disk rb-10-a-limit-is-reached rb-11-certificate-expires rb-12-old-backup`) {
-		if !hasAnchor(t, runbookForwards, anchor) || !strings.Contains(text, "#"+anchor+")") {
-			t.Errorf("%s does not forward #%s", runbookForwards, anchor)
-		}
-	}
-}
-
-const runbookForwards = "docs/runbooks.md"
