@@ -17,7 +17,7 @@ jobs:
     outputs:
       steps: ${{ steps.list.outputs.steps }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       # A pull request gets the steps of every change, and main and tags get all.
       - id: list
         shell: bash
@@ -35,7 +35,7 @@ jobs:
     env:
       MORTARMQ_SLOW_TESTS: ${{ github.event_name == 'push' && '1' || '' }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # internal/compat builds the last release
       - uses: ./.github/actions/prepare

@@ -23,13 +23,13 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # the version that the programs tell comes from the tag
       - uses: ./.github/actions/latest-go
       - uses: anchore/sbom-action/download-syft@v0
-      - uses: azure/setup-helm@v4
-      - uses: goreleaser/goreleaser-action@v6
+      - uses: azure/setup-helm@v5
+      - uses: goreleaser/goreleaser-action@v7
         with:
           version: "~> v2"
           args: release --clean --timeout 110m --config .github/goreleaser.yaml
@@ -37,7 +37,7 @@ jobs:
           GITHUB_TOKEN: ${{ secrets.GITHUB_TOKEN }}
       # The checksums name every file of the release, including the SBOMs.
       - run: cp dist/mortarmq_*_checksums.txt dist/subjects.txt
-      - uses: actions/attest-build-provenance@v3
+      - uses: actions/attest-build-provenance@v4
         with:
           subject-checksums: dist/subjects.txt
   pypi:
@@ -50,11 +50,11 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: gh release download "$GITHUB_REF_NAME" --dir dist
         env:
           GH_TOKEN: ${{ github.token }}
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v7
         with:
           python-version-file: .python-version
       - run: pip install -r .github/requirements-publish.txt
@@ -73,11 +73,11 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 150 # it waits for npm's scans
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: gh release download "$GITHUB_REF_NAME" --dir dist
         env:
           GH_TOKEN: ${{ github.token }}
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v7
         with:
           node-version-file: package.json
       - run: deploy/publish "$GITHUB_REF_NAME" dist npm
@@ -91,11 +91,11 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: gh release download "$GITHUB_REF_NAME" --dir dist
         env:
           GH_TOKEN: ${{ github.token }}
-      - uses: azure/setup-helm@v4
+      - uses: azure/setup-helm@v5
       - run: |
           buildah login --username "$GITHUB_ACTOR" --password-stdin "$REGISTRY" <<<"$TOKEN"
           helm registry login --username "$GITHUB_ACTOR" --password-stdin "$REGISTRY" <<<"$TOKEN"
@@ -112,14 +112,14 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - uses: ./.github/actions/latest-go
-      - uses: actions/configure-pages@v5
+      - uses: actions/configure-pages@v6
         id: pages
       - run: bash .ci/site
         env:
           SITE_URL: ${{ steps.pages.outputs.base_url }}
-      - uses: actions/upload-pages-artifact@v3
+      - uses: actions/upload-pages-artifact@v5
         with:
           path: dist/site
   publish-site:
@@ -136,5 +136,5 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     steps:
-      - uses: actions/deploy-pages@v4
+      - uses: actions/deploy-pages@v5
         id: deployment

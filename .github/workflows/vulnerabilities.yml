@@ -14,6 +14,6 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 20
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - uses: ./.github/actions/latest-go
       - run: go run golang.org/x/vuln/cmd/govulncheck@latest ./...

@@ -6,7 +6,7 @@ runs:
     - id: go
       run: sed -nE 's/^go ([0-9]+\.[0-9]+).*/release=\1/p' go.mod >>"$GITHUB_OUTPUT"
       shell: bash
-    - uses: actions/setup-go@v5
+    - uses: actions/setup-go@v7
       with:
         go-version: ${{ steps.go.outputs.release }}
         check-latest: true

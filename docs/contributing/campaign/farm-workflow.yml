@@ -14,8 +14,8 @@ jobs:
       matrix:
         part: [0, 1, 2, 3, 4, 5, 6, 7]
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-go@v5
+      - uses: actions/checkout@v7
+      - uses: actions/setup-go@v7
         with:
           go-version-file: go.mod
       - env:
@@ -23,7 +23,7 @@ jobs:
         run: |
           first=$(( (GITHUB_RUN_NUMBER * 8 + PART) * 10000000 ))
           go run ./cmd/sim farm --minutes 300 --seeds "$first..$((first + 9999999))" --dir farm
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: always()
         with:
           name: farm-${{ matrix.part }}
