@@ -185,7 +185,7 @@ def test_crash(command: Command, mortarmq_client: mortarmq.Client) -> None:
     jobs = [short.publish() for _ in range(20)]
     crash = chores.crashes.options(attempts=2).publish()
     jobs += [short.publish() for _ in range(20)]
-    command("worker patient --work-ahead")
+    command("worker patient")
     until(lambda: mortarmq_client.queue("default").info().ready < 20)
     Path("waiting").touch()
     assert crash.wait().state == "dead"

@@ -158,7 +158,7 @@ describe("working ahead", { timeout: 600_000 }, () => {
 
   test("a crash of the handlers' process costs only its own job an attempt", async (t) => {
     const { queue, url, requests } = await setUp(t, 30);
-    const run = commandWith({ url }, t, queue, [pathOf("./command-app.js"), "--work-ahead"]);
+    const run = commandWith({ url }, t, queue, [pathOf("./command-app.js")]);
     await feedUntil(queue, () => requests.some(({ ahead }) => ahead > 0));
     const [before, crash, after] = await Promise.all([
       publish(queue, 20),

@@ -13,7 +13,7 @@ export const usage = `usage: mortarmq-worker FILE [flags]         runs the tasks
                      TOPIC/NAME selects a subscriber, and TOPIC all of its subscribers
   --processes N      that run jobs (default 1)
   --concurrency N    jobs of each queue that a process runs at once (default 1)
-  --no-work-ahead    do not prefetch short jobs (default: --work-ahead)
+  --no-work-ahead    do not prefetch short jobs
   --max-memory SIZE  replace a process above it, between jobs, as 500MiB
   --max-jobs N       replace a process after so many jobs
   --grace TIME       how long running jobs get at a stop (default 30s, in dev 2s)
@@ -91,7 +91,6 @@ export function parseFlags(args: string[]): Flags {
       queues: { ...text, multiple: true },
       processes: text,
       concurrency: text,
-      "work-ahead": toggle,
       "no-work-ahead": toggle,
       "max-memory": text,
       "max-jobs": text,
@@ -114,9 +113,6 @@ export function parseFlags(args: string[]): Flags {
     throw new Error("on Windows, dev has no --processes, --max-* or --health");
   }
   if (reload && untilEnd) throw new Error("--reload and --until-end exclude each other");
-  if (values["work-ahead"] && values["no-work-ahead"]) {
-    throw new Error("--work-ahead and --no-work-ahead exclude each other");
-  }
   workerLimits({ grace, lease });
   const concurrency = count("--concurrency", values.concurrency) ?? 1;
   const queues = new Map(

@@ -153,7 +153,7 @@ function encodeHook(
     ...encodeRetries(defaults),
     ...encodeCosts(inheritsKey ? { ...defaults, inheritKey: true } : defaults),
     priority: defaults.priority,
-    // This comes last, because a broker of release 0.11.0 stops reading there.
+    // This comes last, as in the hooks that are stored.
     fallback: encodeFallback({ ...defaults, onDead: undefined, onCancel: undefined }, defaults),
   };
   return withQuery(encodeURIComponent(name), options);

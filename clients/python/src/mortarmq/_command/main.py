@@ -87,10 +87,10 @@ def _add_shared_arguments(parser: argparse.ArgumentParser, grace: int | None) ->
         help="jobs that each process runs at once, of all queues together (default: 1)",
     )
     add(
-        "--work-ahead",
-        action=argparse.BooleanOptionalAction,
-        default=True,
-        help="while jobs are short, prefetch a few milliseconds of them (default: on)",
+        "--no-work-ahead",
+        action="store_false",
+        dest="work_ahead",
+        help="do not prefetch short jobs",
     )
     add("--max-memory", type=_size, metavar="SIZE", help="replace a process above it, as 500MiB")
     add("--max-jobs", type=_count, metavar="N", help="replace a process after so many jobs")

@@ -288,7 +288,7 @@ class Sender:
         query |= {name: to_json(value) for name, value in cost_fields(self.options).items()}
         if priority := self.options.get("priority"):
             query["priority"] = priority
-        # This comes last, because a broker of release 0.11.0 stops reading there.
+        # This comes last, as in the hooks that are stored.
         query |= fallback_field(retry_options, self.task.declared, self.given - set(HOOKS))
         return f"{hook_text(self.task.name)}?{urlencode(query, quote_via=quote)}"
 
