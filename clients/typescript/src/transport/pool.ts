@@ -16,7 +16,8 @@ export interface Request {
 
 /**
  * The connections to one node. They are plain sockets by default, because for a single publish
- * node:http takes longer than all the rest of the library.
+ * node:http takes longer than all the rest of the library. undici is slower too: see "The HTTP
+ * client in TypeScript" in docs/design/libraries.md.
  */
 export class Pool {
   readonly #authority: string;
