@@ -5,8 +5,9 @@ import (
 	"cmp"
 	"reflect"
 	"strconv"
-	"strings"
 	"sync"
+
+	"github.com/mortarmq/mortarmq/internal/jsontype"
 )
 
 // field is a field of a struct, as package json sees it.
@@ -25,17 +26,12 @@ func fieldsOf(t reflect.Type) []field {
 		return cached.([]field)
 	}
 	var fields []field
-	for _, f := range reflect.VisibleFields(t) {
-		tag := f.Tag.Get("json")
-		if f.Anonymous && tag == "" || !f.IsExported() || tag == "-" {
-			continue
-		}
+	for _, f := range jsontype.Members(t) {
 		limit, err := strconv.Atoi(cmp.Or(f.Tag.Get("max"), strconv.Itoa(DefaultMax)))
 		if err != nil {
 			panic("boundedjson: the tag max of " + f.Name + " is no number")
 		}
-		name, _, _ := strings.Cut(tag, ",")
-		fields = append(fields, field{cmp.Or(name, f.Name), f.Type, limit})
+		fields = append(fields, field{f.Key, f.Type, limit})
 	}
 	fieldCache.Store(t, fields)
 	return fields

@@ -12,6 +12,7 @@ import (
 	"sync"
 
 	"github.com/mortarmq/mortarmq/internal/batchitem"
+	"github.com/mortarmq/mortarmq/internal/jsontype"
 	"github.com/mortarmq/mortarmq/node/access/streamurl"
 	"github.com/mortarmq/mortarmq/wire/api"
 	"github.com/mortarmq/mortarmq/wire/endpoint"
@@ -224,9 +225,9 @@ func (d *describer) schema(t reflect.Type) object {
 func (d *describer) structSchema(t reflect.Type) object {
 	properties := object{}
 	var required []string
-	for _, f := range reflect.VisibleFields(t) {
-		name, _, optional := strings.Cut(f.Tag.Get("json"), ",")
-		if name == "" || name == "-" || f.Type == reflect.TypeFor[batchitem.Ignored]() {
+	for _, f := range jsontype.Members(t) {
+		name := f.TagName
+		if name == "" || f.Type == reflect.TypeFor[batchitem.Ignored]() {
 			continue
 		}
 		notes := d.Fields[name]
@@ -237,7 +238,7 @@ func (d *describer) structSchema(t reflect.Type) object {
 			notes = d.Fields["option."+name]
 		}
 		properties[name] = d.merge(d.schema(f.Type), notes)
-		if !optional {
+		if len(f.Options) == 0 {
 			required = append(required, name)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/mortarmq/mortarmq/internal/boundedjson"
+	"github.com/mortarmq/mortarmq/internal/jsontype"
 )
 
 // member describes a struct field of an action's input or response. Its name in
@@ -29,15 +30,11 @@ func membersOf(t reflect.Type) []member {
 		return cached.([]member)
 	}
 	var members []member
-	for _, f := range reflect.VisibleFields(t) {
-		name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
-		if f.Anonymous || !f.IsExported() || name == "-" {
-			continue
-		}
+	for _, f := range jsontype.Members(t) {
 		limit, _ := strconv.Atoi(f.Tag.Get("max")) // 0 if the field has no max tag
 		members = append(members, member{
-			name: cmp.Or(name, f.Name), index: f.Index, max: cmp.Or(limit, boundedjson.DefaultMax),
-			plural: f.Type.Kind() == reflect.Map || isList(f.Type), omitEmpty: options != "",
+			name: f.Key, index: f.Index, max: cmp.Or(limit, boundedjson.DefaultMax),
+			plural: f.Type.Kind() == reflect.Map || isList(f.Type), omitEmpty: len(f.Options) > 0,
 		})
 	}
 	memberCache.Store(t, members)

@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/mortarmq/mortarmq/internal/jsontype"
 )
 
 // These limit the bytes and the values that Digest visits, which also stops it
@@ -119,7 +121,7 @@ func (c *canonical) writeStruct(v reflect.Value) bool {
 		return c.token('s', t.UTC().Format(time.RFC3339Nano))
 	}
 	fields := jsonFields(v.Type())
-	if len(fields) == 0 && implements[encoding.TextMarshaler](v.Type()) { // such as a big.Int
+	if len(fields) == 0 && jsontype.Implements[encoding.TextMarshaler](v.Type()) { // such as a big.Int
 		receiver := reflect.New(v.Type())
 		receiver.Elem().Set(v)
 		text, err := receiver.Interface().(encoding.TextMarshaler).MarshalText()

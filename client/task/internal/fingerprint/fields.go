@@ -13,7 +13,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/mortarmq/mortarmq/client/task/internal/roundtrip"
+	"github.com/mortarmq/mortarmq/internal/jsontype"
 )
 
 // fieldBytesMax limits the size of Fields.JSON. A larger type gets no JSON and
@@ -71,7 +71,7 @@ func (f *Fields) add(t reflect.Type, indexes map[reflect.Type]int) int {
 	case reflect.Struct:
 		// Skip a type with its own decoder, which may still accept its old
 		// field names.
-		if roundtrip.DecodesItself(t) || len(jsonFields(t)) == 0 {
+		if jsontype.DecodesItself(t) || len(jsonFields(t)) == 0 {
 			break
 		}
 		own := structFields{}
@@ -132,6 +132,10 @@ var jsonFieldsByType sync.Map // []jsonField by reflect.Type
 
 // jsonFields returns the JSON fields of struct t, including those promoted from
 // embedded structs, sorted by name.
+//
+// Digests are stored, so this choice must never change. That rules out
+// jsontype.Members, which differs where names collide, for an unexported struct
+// that is embedded under a name, for the option embed, and for a malformed tag.
 func jsonFields(t reflect.Type) (fields []jsonField) {
 	if known, ok := jsonFieldsByType.Load(t); ok {
 		return known.([]jsonField)
@@ -141,22 +145,16 @@ func jsonFields(t reflect.Type) (fields []jsonField) {
 		if closed != nil && len(field.Index) > len(closed) && slices.Equal(field.Index[:len(closed)], closed) {
 			continue
 		}
-		tag := field.Tag.Get("json")
-		name, _, _ := strings.Cut(tag, ",")
-		isStruct := field.Type.Kind() == reflect.Struct || field.Type.Kind() == reflect.Pointer && field.Type.Elem().Kind() == reflect.Struct
-		if field.Anonymous && name == "" && isStruct {
+		f := jsontype.Describe(field)
+		if f.Anonymous && f.TagName == "" && jsontype.Indirect(f.Type).Kind() == reflect.Struct {
 			continue
 		}
-		closed = field.Index
-		if field.IsExported() && tag != "-" {
-			fields = append(fields, jsonField{field, strings.ToLower(cmp.Or(name, field.Name))})
+		closed = f.Index
+		if f.IsExported() && f.Role != jsontype.Excluded {
+			fields = append(fields, jsonField{field, strings.ToLower(cmp.Or(f.TagName, f.Name))})
 		}
 	}
 	slices.SortStableFunc(fields, func(a, b jsonField) int { return cmp.Compare(a.name, b.name) })
 	jsonFieldsByType.Store(t, fields)
 	return fields
-}
-
-func implements[Interface any](t reflect.Type) bool {
-	return reflect.PointerTo(t).Implements(reflect.TypeFor[Interface]())
 }

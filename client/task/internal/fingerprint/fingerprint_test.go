@@ -70,3 +70,30 @@ func TestDigest(t *testing.T) {
 		seen[want] = true
 	}
 }
+
+// Goal: stored digests stay valid, also for the fields that encoding/json
+// chooses or names in another way.
+func TestStoredDigests(t *testing.T) {
+	type inner struct {
+		Covered int `json:"other"`
+		Twin    int `json:"same"`
+	}
+	type named struct{ Lost int }
+	type outer struct {
+		inner
+		named     `json:"named"`
+		Covered   int
+		Same      int  `json:"same"`
+		Flat      line `json:",embed"`
+		Malformed int  `json:"it's"`
+		Dash      int  `json:"-,"`
+		Excluded  int  `json:"-"`
+	}
+	const want = `[{"-":-1,"covered":-1,"flat":1,"it's":-1,"same":-1},{"next":1,"price":-1}]`
+	if got := FieldsOf(reflect.TypeFor[outer]()); string(got.JSON) != want || got.Digest != "680953b8f6a92e4b" {
+		t.Errorf("got %s with the digest %s", got.JSON, got.Digest)
+	}
+	if got := Digest(outer{inner{1, 2}, named{3}, 4, 5, line{Price: 6}, 7, 8, 9}); got != "33dabaf0ff62cd3b" {
+		t.Errorf("got the digest %s", got)
+	}
+}

@@ -6,7 +6,6 @@
 package required
 
 import (
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"reflect"
@@ -15,7 +14,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/mortarmq/mortarmq/client/task/internal/roundtrip"
+	"github.com/mortarmq/mortarmq/internal/jsontype"
 )
 
 // Check returns an error if data, from which v was decoded, lacks a required
@@ -58,14 +57,11 @@ func (s *search) visit(v reflect.Value) error {
 
 func (s *search) visitFields(v reflect.Value) error {
 	for _, f := range fieldsOf(v.Type()) {
-		var err error
-		switch part := v.Field(f.index); {
-		case f.name == "":
-			err = s.visit(part)
-		case f.isRequired || !part.IsZero():
-			err = s.visitPart(f.name, part, f.isRequired)
+		part, err := v.FieldByIndexErr(f.index) // it fails for a nil embedded pointer, whose fields are optional
+		if err != nil || !f.isRequired && part.IsZero() {
+			continue
 		}
-		if err != nil {
+		if err := s.visitPart(f.key, part, f.isRequired); err != nil {
 			return err
 		}
 	}
@@ -74,7 +70,7 @@ func (s *search) visitFields(v reflect.Value) error {
 
 func (s *search) visitPart(name string, v reflect.Value, isRequired bool) error {
 	s.path = append(s.path, name)
-	if isRequired && v.IsZero() && s.isMissing(roundtrip.DecodesItself(v.Type())) {
+	if isRequired && v.IsZero() && s.isMissing(jsontype.DecodesItself(v.Type())) {
 		return fmt.Errorf("it lacks the field %.200q: if that is optional, make it a pointer, or give it the option omitzero", strings.Join(s.path, "."))
 	}
 	err := s.visit(v)
@@ -120,30 +116,21 @@ func partOf(node any, name string) (any, bool) {
 }
 
 type field struct {
-	index      int
-	name       string // "" for an embedded struct, whose fields belong to the outer one
+	index      []int
+	key        string
 	isRequired bool
 }
 
 var fieldsByType sync.Map
 
-func fieldsOf(t reflect.Type) []field {
+func fieldsOf(t reflect.Type) (fields []field) {
 	if known, ok := fieldsByType.Load(t); ok {
 		return known.([]field)
 	}
-	var fields []field
-	for i := 0; i < t.NumField() && !roundtrip.DecodesItself(t); i++ {
-		f := t.Field(i)
-		tag := f.Tag.Get("json")
-		words := strings.Split(tag, ",")
-		isStruct := f.Type.Kind() == reflect.Struct || f.Type.Kind() == reflect.Pointer && f.Type.Elem().Kind() == reflect.Struct
-		isOptional := slices.Contains(words[1:], "omitzero") || slices.Contains(words[1:], "omitempty") || slices.Contains(nilable, f.Type.Kind())
-		switch {
-		case tag == "-":
-		case f.Anonymous && words[0] == "" && isStruct:
-			fields = append(fields, field{index: i})
-		case f.IsExported():
-			fields = append(fields, field{i, cmp.Or(words[0], f.Name), !isOptional})
+	if !jsontype.DecodesItself(t) {
+		for _, f := range jsontype.Members(t) {
+			isOptional := slices.Contains(f.Options, "omitzero") || slices.Contains(f.Options, "omitempty") || slices.Contains(nilable, f.Type.Kind())
+			fields = append(fields, field{f.Index, f.Key, !isOptional})
 		}
 	}
 	fieldsByType.Store(t, fields)

@@ -53,7 +53,34 @@ func (*streamed) UnmarshalJSONFrom(d *jsontext.Decoder) error { return d.SkipVal
 
 // Goal: a type with its own decoder decides itself which fields it needs.
 func TestOwnDecoder(t *testing.T) {
-	if fields := fieldsOf(reflect.TypeFor[streamed]()); len(fields) > 0 {
-		t.Errorf("it requires %v", fields)
+	if err := Check([]byte("{}"), reflect.ValueOf(streamed{})); err != nil {
+		t.Error(err)
+	}
+}
+
+// Goal: the required keys are those that encoding/json writes.
+func TestKeysAreThoseOfJSON(t *testing.T) {
+	type meta struct{ ID int }
+	type embedded struct {
+		Meta meta `json:",embed"`
+	}
+	type shadowing struct {
+		meta
+		ID *int `json:",omitempty"`
+	}
+	type named struct {
+		meta `json:"meta"`
+	}
+	for _, c := range []struct {
+		value  any
+		isFull bool // {} has all that it requires
+	}{{embedded{}, false}, {shadowing{}, true}, {named{}, false}} {
+		text, _ := json.Marshal(c.value)
+		if err := Check(text, reflect.ValueOf(c.value)); err != nil {
+			t.Errorf("%T rejects its own JSON: %v", c.value, err)
+		}
+		if err := Check([]byte("{}"), reflect.ValueOf(c.value)); (err == nil) != c.isFull {
+			t.Errorf("%T: got %v for {}", c.value, err)
+		}
 	}
 }

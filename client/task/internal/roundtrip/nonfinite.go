@@ -14,10 +14,13 @@ import (
 // This file lets NaN and the infinities travel wherever the type is a float.
 // JSON has no such numbers, so they are written as text.
 //
-// encoding/json has no hook for floats. So this file converts a value twice,
-// with different finite stand-ins, and finds their places by the differences.
-// That needs no knowledge of tags or embedded fields, and unlike a reserved
-// number it cannot collide with real data.
+// This file converts a value twice, with different finite stand-ins, and finds
+// their places by the differences. Unlike a reserved number, that cannot
+// collide with real data.
+//
+// The hooks of encoding/json/v2 cannot do this job. One for float64 misses the
+// named float types, and one for all types panics at an unexported struct that
+// is embedded under a JSON name.
 
 // nonFinite lists the values with their text. A spelling is that text as JSON,
 // with an escaped first letter, by which a reader in TypeScript tells the

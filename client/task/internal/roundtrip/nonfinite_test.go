@@ -45,6 +45,24 @@ func TestNonFinite(t *testing.T) {
 	}
 }
 
+// Goal: they also arrive in the types that the hooks of encoding/json/v2 cannot
+// serve.
+func TestNonFiniteInNamedTypes(t *testing.T) {
+	type celsius float64
+	type limits struct{ High celsius }
+	type report struct {
+		limits `json:"limits"`
+	}
+	sent, got := report{limits{celsius(math.Inf(1))}}, report{}
+	text, loss, err := Marshal(&sent)
+	if loss != nil || err != nil || string(text) != `{"limits":{"High":"\u0049nfinity"}}` {
+		t.Fatalf("got %s, %v, %v", text, loss, err)
+	}
+	if err := Decode(text, &got); err != nil || got != sent {
+		t.Errorf("got %v, %v", got, err)
+	}
+}
+
 // Goal: where the type is no float, they are errors and never stand-ins.
 func TestNonFiniteNeedsAFloat(t *testing.T) {
 	type ring struct {

@@ -24,6 +24,10 @@ type secret string
 
 func (secret) MarshalText() ([]byte, error) { return []byte("***"), nil }
 
+type masked string
+
+func (masked) AppendText(b []byte) ([]byte, error) { return append(b, "***"...), nil }
+
 type set map[string]bool
 
 func (s set) MarshalJSON() ([]byte, error) { return json.Marshal(slices.Collect(maps.Keys(s))) }
@@ -63,19 +67,23 @@ func (*generated) ProtoMessage() {}
 func TestLosses(t *testing.T) {
 	type object = map[string]any
 	for want, pointer := range map[string]any{
-		`["id"]: an integer above 2^53`:            &object{"id": int64(1<<53 + 1)},
-		`["raw"]: an integer above 2^53`:           &object{"raw": json.RawMessage("9007199254740993")},
-		`["a"][0]: a []uint8 in an interface`:      &object{"a": []any{[]byte("hunter2")}},
-		"a time.Time in an interface":              new(any(time.Now())),
-		"a map[int]string in an interface":         new(any(map[int]string{7: "hunter2"})),
-		"a roundtrip.base in an interface":         new(any(base{})),
-		"cents: an unexported field":               &struct{ cents int }{990},
-		"User.username: an unexported field":       &url.URL{User: url.User("hunter2")},
-		"[1]: the string is not UTF-8":             &[]string{"", "hunter2\xff"},
-		"a key of the map[string]int":              &map[string]int{"\xff": 1},
-		"the JSON of a roundtrip.secret":           new(secret("hunter2")),
-		"base.ID: the int would be lost":           &shadowing{base{1}, 2},
-		"Name: the string would be lost":           &event{time.Now(), "hunter2"},
+		`["id"]: an integer above 2^53`:       &object{"id": int64(1<<53 + 1)},
+		`["raw"]: an integer above 2^53`:      &object{"raw": json.RawMessage("9007199254740993")},
+		`["a"][0]: a []uint8 in an interface`: &object{"a": []any{[]byte("hunter2")}},
+		"a time.Time in an interface":         new(any(time.Now())),
+		"a map[int]string in an interface":    new(any(map[int]string{7: "hunter2"})),
+		"a roundtrip.base in an interface":    new(any(base{})),
+		"cents: an unexported field":          &struct{ cents int }{990},
+		"User.username: an unexported field":  &url.URL{User: url.User("hunter2")},
+		"[1]: the string is not UTF-8":        &[]string{"", "hunter2\xff"},
+		"a key of the map[string]int":         &map[string]int{"\xff": 1},
+		"the JSON of a roundtrip.secret":      new(secret("hunter2")),
+		"the JSON of a roundtrip.masked":      new(masked("hunter2")),
+		"base.ID: the int would be lost":      &shadowing{base{1}, 2},
+		"Name: the string would be lost":      &event{time.Now(), "hunter2"},
+		"At: the JSON of a time.Time": &struct {
+			At time.Time `json:",embed"`
+		}{time.Now()},
 		"Tags: the *[]string would arrive as nil":  &struct{ Tags *[]string }{new([]string)},
 		"the JSON of a time.Time":                  new(time.Now().In(time.FixedZone("LMT", 3208))),
 		"a concrete type in place of an interface": &struct{ Err error }{errors.New("hunter2")},

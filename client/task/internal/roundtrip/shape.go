@@ -1,16 +1,13 @@
 package roundtrip
 
 import (
-	"cmp"
-	"encoding"
 	"encoding/json"
-	jsonv2 "encoding/json/v2"
 	"reflect"
-	"regexp"
 	"slices"
-	"strings"
 	"sync"
 	"time"
+
+	"github.com/mortarmq/mortarmq/internal/jsontype"
 )
 
 // shape caches how encoding/json treats a type, because finding that out
@@ -27,8 +24,8 @@ type shape struct {
 }
 
 type field struct {
-	reflect.StructField
-	isHidden bool // it is unexported, so encoding/json ignores it
+	jsontype.Field
+	isHidden bool
 	shape    func() *shape
 }
 
@@ -40,15 +37,15 @@ func shapeOf(t reflect.Type) *shape {
 	}
 	isNumber := t == reflect.TypeFor[json.Number]() // it has such methods, but is compared as a number
 	s := &shape{
-		writesItself:   implements[json.Marshaler](t) || implements[jsonv2.MarshalerTo](t) && !isNumber || implements[encoding.TextMarshaler](t),
-		readsItself:    DecodesItself(t) && !isNumber,
+		writesItself:   jsontype.EncodesItself(t) && !isNumber,
+		readsItself:    jsontype.DecodesItself(t) && !isNumber,
 		isTime:         t == reflect.TypeFor[time.Time](),
 		holdsInterface: holdsInterface(t, map[reflect.Type]bool{}),
 	}
 	switch t.Kind() {
 	case reflect.Struct:
 		s.fields = fieldsOf(t)
-		s.isIrregular = !hasRegularFields(t, map[string]bool{})
+		s.isIrregular = !hasRegularFields(t)
 	case reflect.Map:
 		s.key, s.elem = lazyShape(t.Key()), lazyShape(t.Elem())
 	case reflect.Pointer, reflect.Slice, reflect.Array:
@@ -60,16 +57,6 @@ func shapeOf(t reflect.Type) *shape {
 
 func lazyShape(t reflect.Type) func() *shape {
 	return sync.OnceValue(func() *shape { return shapeOf(t) })
-}
-
-// DecodesItself reports whether encoding/json leaves the decoding of t to one
-// of its methods.
-func DecodesItself(t reflect.Type) bool {
-	return implements[json.Unmarshaler](t) || implements[jsonv2.UnmarshalerFrom](t) || implements[encoding.TextUnmarshaler](t)
-}
-
-func implements[Interface any](t reflect.Type) bool {
-	return reflect.PointerTo(t).Implements(reflect.TypeFor[Interface]())
 }
 
 func holdsInterface(t reflect.Type, seen map[reflect.Type]bool) bool {
@@ -89,48 +76,41 @@ func holdsInterface(t reflect.Type, seen map[reflect.Type]bool) bool {
 func fieldsOf(t reflect.Type) (fields []field) {
 	// Ignore the unexported fields of a Protocol Buffers message. They are
 	// caches, and users cannot add a json:"-" tag to generated code.
-	isGenerated := implements[interface{ ProtoMessage() }](t)
-	for f := range t.Fields() {
-		inner := f.Type
-		if inner.Kind() == reflect.Pointer {
-			inner = inner.Elem()
-		}
-		promotes := f.Anonymous && inner.Kind() == reflect.Struct
-		isHidden := !f.IsExported() && !promotes
+	isGenerated := jsontype.Implements[interface{ ProtoMessage() }](t)
+	for declared := range t.Fields() {
+		f, inner := jsontype.Describe(declared), jsontype.Indirect(declared.Type)
+		isHidden := f.Role == jsontype.Hidden
 		isLock := inner == reflect.TypeFor[sync.Mutex]() || inner == reflect.TypeFor[sync.RWMutex]()
-		if f.Tag.Get("json") == "-" || isLock || isHidden && isGenerated {
-			continue
+		if f.Role != jsontype.Excluded && !isLock && (!isHidden || !isGenerated) {
+			fields = append(fields, field{f, isHidden, lazyShape(f.Type)})
 		}
-		fields = append(fields, field{f, isHidden, lazyShape(f.Type)})
 	}
 	return fields
 }
 
-var regularTag = regexp.MustCompile(`^[\w-]*(,omitempty|,omitzero)*$`)
-
-// hasRegularFields reports whether each field has a name of its own in JSON,
-// and is omitted only when it is empty.
-func hasRegularFields(t reflect.Type, names map[string]bool) bool {
-	for _, f := range fieldsOf(t) {
-		tag := f.Tag.Get("json")
-		name, options, _ := strings.Cut(tag, ",")
-		name = cmp.Or(name, f.Name)
+// hasRegularFields reports whether each field has a key of its own in JSON, and
+// is omitted only when it is empty.
+func hasRegularFields(t reflect.Type) bool {
+	keys := 0
+	for declared := range t.Fields() {
+		f := jsontype.Describe(declared)
+		isUnusual := func(option string) bool {
+			return option != "omitempty" && (option != "omitzero" || definesZero(f.Type))
+		}
 		switch {
-		case f.isHidden:
-		case f.Anonymous:
-			if tag != "" || f.Type.Kind() != reflect.Struct || shapeOf(f.Type).writesItself || !hasRegularFields(f.Type, names) {
-				return false
-			}
-		case names[name], !regularTag.MatchString(tag), strings.Contains(options, "omitzero") && definesZero(f.Type):
+		case f.Role == jsontype.Hidden, f.Role == jsontype.Excluded:
+		case f.Role == jsontype.Inline && f.Type.Kind() == reflect.Struct && !jsontype.EncodesItself(f.Type):
+			keys += len(jsontype.Members(f.Type))
+		case f.Anonymous, slices.ContainsFunc(f.Options, isUnusual):
 			return false
 		default:
-			names[name] = true
+			keys++
 		}
 	}
-	return true
+	return keys == len(jsontype.Members(t))
 }
 
 func definesZero(t reflect.Type) bool {
 	type zeroer interface{ IsZero() bool }
-	return t != reflect.TypeFor[time.Time]() && (implements[zeroer](t) || t.Implements(reflect.TypeFor[zeroer]()))
+	return t != reflect.TypeFor[time.Time]() && (jsontype.Implements[zeroer](t) || t.Implements(reflect.TypeFor[zeroer]()))
 }
