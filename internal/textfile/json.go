@@ -72,7 +72,12 @@ func (v Value) JSON() []byte { return v.text[v.tree.StartOffset:v.tree.EndOffset
 
 // Line returns the number of the line on which the value begins, counted from
 // 1. Each call scans the text before the value.
-func (v Value) Line() int { return 1 + bytes.Count(v.text[:v.tree.StartOffset], []byte("\n")) }
+func (v Value) Line() int { return v.LineAt(0) }
+
+// LineAt is like Line, for the byte at an offset in JSON().
+func (v Value) LineAt(offset int64) int {
+	return 1 + bytes.Count(v.text[:v.tree.StartOffset+int(offset)], []byte("\n"))
+}
 
 // Members returns an object's members in file order, including members with
 // duplicate names. ok is false if the value is not an object.

@@ -36,6 +36,7 @@ func TestAccessKeys(t *testing.T) {
 		`{"SECRET": "a"}`:                        "must be a list such as",
 		`{"id": "a", "secret": SECRET}`:          "double quotes",
 		`{"id": "SECRET", "secret": "a"}`:        "access key 1: an id has",
+		`{"id": "a", "id": "b"}`:                 "appears twice",
 		`{"id": "a"}`:                            "a secret has 16 to",
 		`{"id": "a", "secret": "SECRET é"}`:      "ASCII",
 		`{"id": "token", "secret": "SECRET"}`:    "also a token",

@@ -12,7 +12,8 @@ import (
 )
 
 // This file reads the small objects inside the users file. It rejects unknown
-// and repeated keys, because ignoring one could admit the wrong caller.
+// keys, because ignoring one could admit the wrong caller. decodeUsers rejects
+// repeated ones.
 
 // fields maps each key that a JSON object may have to the function that reads
 // its value.
@@ -33,12 +34,7 @@ func eachMember(object textfile.Value, read func(textfile.Member) error) error {
 	if !ok {
 		return errors.New("must be an object, {...}")
 	}
-	seen := map[string]bool{}
 	for _, m := range members {
-		if seen[m.Name] {
-			return fmt.Errorf("%q appears twice", m.Name)
-		}
-		seen[m.Name] = true
 		if err := read(m); err != nil {
 			return fmt.Errorf("%q: %w", m.Name, err)
 		}

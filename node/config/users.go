@@ -148,8 +148,6 @@ func (c *Config) DisabledRules() []error {
 	return c.OIDC().Disabled
 }
 
-var errNotUsers = errors.New(`the file must be one object, {"users": [...]}, which may also have "issuers"`)
-
 // parseUsers parses data, the content of a users file. A half-written file is
 // not valid JSON, so it fails and removes no user. Relative paths in the file
 // start at dir. secret is the key from which the delegate tokens of OIDC rules
@@ -159,28 +157,18 @@ func parseUsers(data []byte, dir string, secret []byte) (file *usersFile, warnin
 	if err != nil {
 		return nil, nil, err
 	}
-	var check usersCheck
-	if err := check.file(root); err != nil {
+	users, err := decodeUsers(root)
+	if err != nil {
 		return nil, nil, err
 	}
 	file = &usersFile{oidc: authn.Config{Secret: secret}}
-	var list []byte
 	members, _ := root.Members()
-	for _, m := range members {
-		if !isIssuers(m) {
-			list = m.JSON()
-			continue
-		}
-		file.oidc.Issuers, err = parseIssuers(m.Value, dir)
-		if err != nil {
+	if i := slices.IndexFunc(members, isIssuers); i >= 0 {
+		if file.oidc.Issuers, err = parseIssuers(members[i].Value, dir); err != nil {
 			return nil, nil, err
 		}
 	}
-
-	var users []fileUser
-	if json.Unmarshal(list, &users) != nil || users == nil {
-		return nil, nil, errNotUsers
-	}
+	var check usersCheck
 	check.warnOfStorage(users)
 	file.users, err = usersOf(users, &file.oidc)
 	for _, u := range users {

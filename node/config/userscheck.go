@@ -2,98 +2,70 @@ package config
 
 import (
 	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
 	"reflect"
-	"slices"
 	"strings"
 
+	"github.com/mortarmq/mortarmq/internal/jsontype"
 	"github.com/mortarmq/mortarmq/internal/textfile"
 	"github.com/mortarmq/mortarmq/node/access"
 )
 
-const (
-	// warningsMax limits the warnings that usersCheck collects for one file.
-	warningsMax = 20
-	// keysMax is above the number of keys that any object of the file has, so a
-	// longer object has an unknown or a repeated key among its first ones.
-	keysMax = 64
-)
+// warningsMax limits the warnings that usersCheck collects for one file.
+const warningsMax = 20
 
-// usersCheck validates a users file key by key, to give better errors than
-// package json, which names no line, mentions Go types, and overlooks repeated
-// keys.
+var errNotUsers = errors.New(`the file must be one object, {"users": [...]}, which may also have "issuers"`)
+
+// decodeUsers returns the users of a file. It rejects an unknown key, and one
+// that appears twice in any object, because either value could be the intended
+// one, and the other may permit more.
+func decodeUsers(root textfile.Value) ([]fileUser, error) {
+	var file struct {
+		Users   []fileUser
+		Issuers jsontext.Value // for parseIssuers
+	}
+	err := jsonv2.Unmarshal(root.JSON(), &file, jsonv2.RejectUnknownMembers(true),
+		jsonv2.MatchCaseInsensitiveNames(true), json.MatchCaseSensitiveDelimiter(true), jsontext.AllowInvalidUTF8(true))
+	if e, ok := errors.AsType[*jsontext.SyntacticError](err); ok && e.Err == jsontext.ErrDuplicateName {
+		return nil, fmt.Errorf("line %d: %q appears twice: write it once", root.LineAt(e.ByteOffset), e.JSONPointer.LastToken())
+	}
+	if e, ok := errors.AsType[*jsonv2.SemanticError](err); ok && e.JSONPointer != "" {
+		return nil, fmt.Errorf("line %d: %w", root.LineAt(e.ByteOffset), explainUsers(e))
+	}
+	if err != nil || file.Users == nil {
+		return nil, errNotUsers
+	}
+	return file.Users, nil
+}
+
+// explainUsers words an error of the decoder without the names of Go types, and
+// without the value, which may be a secret.
+func explainUsers(e *jsonv2.SemanticError) error {
+	cause := e.Err
+	_, isWrongType := errors.AsType[*json.UnmarshalTypeError](cause)
+	switch depth := strings.Count(string(e.JSONPointer), "/"); {
+	case depth == 1:
+		cause = errNotUsers
+	case depth == 2:
+		return errors.New(`a user must be an object, {"name": ...}`)
+	case cause == jsonv2.ErrUnknownName:
+		var keys []string
+		for _, f := range jsontype.Members(e.GoType) {
+			keys = append(keys, f.Key)
+		}
+		cause = errors.New("unknown field; a user has " + strings.Join(keys, ", "))
+	case cause == nil, isWrongType:
+		what := map[reflect.Kind]string{reflect.String: "a string", reflect.Bool: "true or false", reflect.Int64: "a whole number"}
+		cause = errors.New("must be " + what[e.GoType.Kind()])
+	}
+	return fmt.Errorf("%q: %w", e.JSONPointer.LastToken(), cause)
+}
+
+// usersCheck collects the warnings about a users file.
 type usersCheck struct{ warnings []string }
-
-func (uc *usersCheck) file(root textfile.Value) error {
-	members, _ := root.Members()
-	if err := checkRepeats(members); err != nil {
-		return err
-	}
-	for _, m := range members {
-		if isIssuers(m) { // parseIssuers checks them
-			continue
-		}
-		users, isList := m.Elements()
-		if !strings.EqualFold(m.Name, "users") || !isList && string(m.JSON()) != "null" {
-			return fmt.Errorf("line %d: %q: %w", m.Line(), m.Name, errNotUsers)
-		}
-		for _, user := range users {
-			if err := uc.user(user); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
-func (uc *usersCheck) user(user textfile.Value) error {
-	members, ok := user.Members()
-	if !ok {
-		return fmt.Errorf(`line %d: a user must be an object, {"name": ...}`, user.Line())
-	}
-	if err := checkRepeats(members); err != nil {
-		return err
-	}
-	for _, m := range members {
-		if err := checkUserKey(m); err != nil {
-			return fmt.Errorf("line %d: %q: %w", m.Line(), m.Name, err)
-		}
-	}
-	return nil
-}
-
-// checkUserKey checks that m is a known field of a user, and that its value has
-// the right type.
-func checkUserKey(m textfile.Member) error {
-	var names []string
-	for field := range reflect.TypeFor[fileUser]().Fields() {
-		name := field.Tag.Get("json")
-		if !strings.EqualFold(name, m.Name) {
-			names = append(names, name)
-			continue
-		}
-		err := json.Unmarshal(m.JSON(), reflect.New(field.Type).Interface())
-		if _, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-			what := map[reflect.Kind]string{reflect.String: "a string", reflect.Bool: "true or false", reflect.Int64: "a whole number"}
-			return errors.New("must be " + what[field.Type.Kind()])
-		}
-		return err
-	}
-	return errors.New("unknown field; a user has " + strings.Join(names, ", "))
-}
-
-// checkRepeats rejects a key that appears twice in members, because either
-// value could be the intended one, and the other may permit more.
-func checkRepeats(members []textfile.Member) error {
-	for i, m := range members[:min(len(members), keysMax)] {
-		isSame := func(other textfile.Member) bool { return strings.EqualFold(other.Name, m.Name) }
-		if slices.ContainsFunc(members[:i], isSame) {
-			return fmt.Errorf("line %d: %q appears twice: write it once, with all its values in one list", m.Line(), m.Name)
-		}
-	}
-	return nil
-}
 
 // warnOfStorage warns if a user's max_stored_bytes may cover more topics than
 // intended, or if stored_topics is set without that quota.
