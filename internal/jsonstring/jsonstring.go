@@ -1,6 +1,6 @@
 // Package jsonstring reads and writes JSON strings as package json does, but
-// several times as fast. Values and results travel in such strings, and are
-// most of the bytes of the HTTP API.
+// about twice as fast as jsontext. Values and results travel in such strings,
+// and are most of the bytes of the HTTP API.
 //
 // A value is often JSON itself, with an escape every few bytes. So the loops
 // examine a word of eight bytes at a time, instead of calling a search function

@@ -20,8 +20,8 @@ func drawStruct(t *rapid.T, parts *[]reflect.Type) reflect.Type {
 	for _, name := range rapid.Permutation([]string{"A", "B", "C", "D"}).Draw(t, "names")[:3] {
 		tag := rapid.SampledFrom([]string{"", "", "", "A", "B", "a", "-", "'", "B'c", "1'", "é b"}).Draw(t, "name") +
 			rapid.SampledFrom([]string{"", "", ",", ",omitempty", ",embed", ",omitzero,embed ", ", embed"}).Draw(t, "options")
-		part := rapid.SampledFrom(*parts).Draw(t, "type")
-		fields = append(fields, reflect.StructField{Name: name, Type: part, Tag: reflect.StructTag(`json:"` + tag + `"`), Anonymous: rapid.Bool().Draw(t, "embedded")})
+		part, isEmbedded := rapid.SampledFrom(*parts).Draw(t, "type"), rapid.Bool().Draw(t, "embedded")
+		fields = append(fields, reflect.StructField{Name: name, Type: part, Tag: reflect.StructTag(`json:"` + tag + `"`), Anonymous: isEmbedded})
 	}
 	made := reflect.StructOf(fields)
 	*parts = append(*parts, made, reflect.PointerTo(made))
