@@ -88,7 +88,7 @@ func TestMembersOfDeclaredTypes(t *testing.T) {
 		named `json:"n"`
 		Rest  map[string]int `json:",embed"`
 	}
-	checkMembers(t, reflect.TypeFor[ring]())
+	checkMembers(t, reflect.TypeOf(ring{ring: nil, promoted: promoted{b: 0}, count: 0}))
 }
 
 type (

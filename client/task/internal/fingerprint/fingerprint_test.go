@@ -81,13 +81,15 @@ func TestStoredDigests(t *testing.T) {
 	type named struct{ Lost int }
 	type outer struct {
 		inner
-		named     `json:"named"`
-		Covered   int
-		Same      int  `json:"same"`
-		Flat      line `json:",embed"`
-		Malformed int  `json:"it's"`
-		Dash      int  `json:"-,"`
-		Excluded  int  `json:"-"`
+		named   `json:"named"`
+		Covered int
+		Same    int  `json:"same"`
+		Flat    line `json:",embed"`
+		//lint:ignore SA5008 users may have such a tag
+		Malformed int `json:"it's"`
+		//lint:ignore SA5008 users may have such a tag
+		Dash     int `json:"-,"`
+		Excluded int `json:"-"`
 	}
 	const want = `[{"-":-1,"covered":-1,"flat":1,"it's":-1,"same":-1},{"next":1,"price":-1}]`
 	if got := FieldsOf(reflect.TypeFor[outer]()); string(got.JSON) != want || got.Digest != "680953b8f6a92e4b" {
