@@ -527,7 +527,7 @@ func TestNoPlantedBugsInSource(t *testing.T) {
 // names, and files that .gitignore excludes.
 func TestTopLevel(t *testing.T) {
 	allowed := strings.Fields(`
-		node sim wire disk net clock fault gateway client clients broker checker cmd internal scenarios deploy examples bench docs
+		node sim wire disk net clock fault gateway server client clients broker checker cmd internal scenarios deploy examples bench docs
 		.gitattributes go.mod go.sum tidy_test.go pages_test.go README.md ARCHITECTURE.md SIMULATION.md CHANGELOG.md CONTRIBUTING.md LICENSE
 		SECURITY.md Makefile .ci .git .github .gitignore staticcheck.conf package.json .python-version
 	`)
