@@ -201,6 +201,8 @@ class Lifecycle {
     const method = Reflect.get(mark.prototype, mark.method) as object;
     refuseGenerator(name, method);
     refuseEnhancers(name, method, found.prototype);
+    // The checks that read a handler's text must see the method, and not the function that calls it.
+    found.handler.toString = () => String(Reflect.get(found.prototype, mark.method));
     this.#removers.push(mark.task.handle(found.handler));
   }
 

@@ -10,7 +10,7 @@ import {
   type ModuleMetadata,
 } from "@nestjs/common";
 import { NestFactory, REQUEST } from "@nestjs/core";
-import { App, type BatchEvent } from "mortarmq";
+import { App, type BatchEvent, type Job } from "mortarmq";
 import { Handles, TasksModule, type TasksModuleOptions } from "mortarmq/nestjs";
 import { broker, newQueue, until } from "./helpers.js";
 
@@ -218,4 +218,39 @@ test("a request-scoped factory needs the class as its token, and the error says 
   assert.equal(await runJob({ providers: [{ ...factory, provide: Mailer }] }), "sent");
   const alias = { provide: Mailer, useExisting: "mailer" };
   assert.equal(await runJob({ providers: [factory, alias] }), "sent");
+});
+
+test("a method's text is checked like a handler's", async (t) => {
+  const app = new App({ logger: { warn() {}, error() {} } });
+  const child = app.task("child", {}, (_: { token: number }) => {});
+  let tokens = 0;
+  class Orders {
+    async literal(_: unknown, job: Job) {
+      await job.call("reserve", child, { token: tokens++ });
+      await job.call("confirm", child, { token: tokens++ });
+      await job.wait("pause", "1h");
+    }
+    async loop(_: unknown, job: Job) {
+      for (const n of [1, 2]) await job.call(`item-${n}`, child, { token: tokens++ });
+    }
+    async unawaited(_: unknown, job: Job) {
+      const approved: unknown = job.ask("approve", 1);
+      return approved ? await job.step("refund", () => 1) : 0;
+    }
+  }
+  const [literal, loop, unawaited] = ["literal", "loop", "unawaited"].map((method) => {
+    const task = app.task(method, {});
+    Handles(task)(Orders.prototype, method, {});
+    return task;
+  });
+  // oxlint-disable-next-line no-extraneous-class -- a module of NestJS is a class
+  class Root {}
+  Module({ imports: [TasksModule.forRoot(app, { work: false })], providers: [Orders] })(Root);
+  using recorder = app.testing();
+  const nest = await NestFactory.createApplicationContext(Root, { logger: false });
+  t.after(() => nest.close());
+  const run = async (task: typeof literal) => (await task!.publish(), recorder.drain());
+  await run(literal);
+  await assert.rejects(run(unawaited), /lacks an await/);
+  await assert.rejects(run(loop), /under computed names/);
 });
