@@ -48,7 +48,7 @@ export interface Sender {
   readonly workflow?: { allowsLosses: boolean } | undefined;
   beginSend?(what: Sending, content?: Content, id?: unknown): Send | undefined;
   trackSend?<T>(sending: Promise<T>): Promise<T>;
-  readonly branches?: { add(joined: Promise<unknown>[]): void };
+  readonly branches?: { isCounting: boolean; add(values: unknown[]): Promise<unknown>[] };
   /** For a step, the `allowsLosses` of its workflow. */
   readonly allowsLosses?: boolean;
 }

@@ -15,7 +15,6 @@ import {
 import type { RunClock } from "../common/run-clock.js";
 import type { Schema } from "../common/schema.js";
 import { senders } from "../common/sender.js";
-import { watchJoins } from "../workflows/branches.js";
 import type {
   AllStepOptions,
   ArgsOf,
@@ -69,6 +68,7 @@ export interface JobLink {
   /** The job's workflow. It is undefined until the first call of `useWorkflow`. */
   readonly workflow: Calls | undefined;
   useWorkflow(): Calls;
+  watchBranches?(): void;
   rejects?(error: unknown): boolean;
   readonly isDry?: boolean;
   /**
@@ -114,8 +114,9 @@ export async function concluding(job: Job, handler: () => unknown): Promise<unkn
 
 /** Calls a handler in an async context that tells the job's workflow of each publish and signal. */
 export function asSender(job: Job, handler: () => unknown): unknown {
-  watchJoins();
-  return senders.run(linkOf(job), handler);
+  const link = linkOf(job);
+  link.watchBranches?.();
+  return senders.run(link, handler);
 }
 
 /**

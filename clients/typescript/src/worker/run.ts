@@ -254,8 +254,14 @@ export class Run implements JobLink, Host, LogContext {
     return keepIn(this.sending, sending);
   }
 
+  watchBranches(): void {
+    const handler = this.#program.handlerOf?.(this.job.task);
+    if (handler) this.branches.watch(handler);
+  }
+
   useWorkflow(): Workflow {
     if (!this.workflow) {
+      this.branches.onWorkflow();
       const store = this.#program.store(this.queue);
       const { delivery } = this.#attempt;
       const session = new Session(delivery, this.strictness, this.replayOptions, store, this);

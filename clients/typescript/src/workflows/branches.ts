@@ -4,42 +4,82 @@ import { senders } from "../common/sender.js";
 import { shared } from "../common/shared.js";
 
 const joining = shared("joining", { isWatched: false });
+const mayBeWorkflow = new WeakMap<object, boolean>();
+const lastParameter = /^(?:async\s+)?([\w$]+)\s*=>|^[^(]*\((?:(?:[^()]*,)?\s*([\w$]+)[\s,]*)?\)/;
+const calls = String.raw`\s*\.(?:step|options|call|start|map|wait|waitForSignal|ask|first|now)\b`;
+
+/**
+ * Reports whether a handler makes a workflow call, or hands its job to other code. That must be
+ * known before it runs, because a branch may query something before the first call. It needs no
+ * parser, since the answer in doubt is yes.
+ */
+function mayMakeCalls(handler: object): boolean {
+  const source = String(handler);
+  if (/\barguments\b|\[native code\]/.test(source)) return true;
+  const [head, sole, job = sole] = lastParameter.exec(source) ?? [];
+  if (!head) return true;
+  if (!job) return false;
+  const use = String.raw`(?<![\w$])${RegExp.escape(job)}(?:${calls}|(?![\w$]|\s*\.))`;
+  return new RegExp(use).test(source.slice(head.length));
+}
 
 /** The branches of one run that `Promise.all` and `Promise.allSettled` are waiting for. */
 export class Branches {
   /** The promises that have not settled. */
   pending = 0;
   #joins = 0;
+  #handler: object | undefined;
+
+  get isCounting(): boolean {
+    return mayBeWorkflow.get(this.#handler!) ?? false;
+  }
 
   /** The live branches. The code that awaits a join is not one of them, because it cannot run. */
   get count(): number {
     return 1 + this.pending - this.#joins;
   }
 
-  add(joined: Promise<unknown>[]): void {
-    let left = joined.length;
+  /** Counts the branches of `handler`, unless it is plainly no workflow. */
+  watch(handler: object): void {
+    this.#handler = handler;
+    if (mayBeWorkflow.getOrInsertComputed(handler, mayMakeCalls)) watchJoins();
+  }
+
+  /** Also counts those of a handler that has got its job in another way, as from an injector. */
+  onWorkflow(): void {
+    if (!this.#handler) return;
+    mayBeWorkflow.set(this.#handler, true);
+    watchJoins();
+  }
+
+  /**
+   * Returns the promises to join in place of `values`. They are chained, because V8 drops the
+   * callers from a stack trace at a promise that has a second listener.
+   */
+  add(values: unknown[]): Promise<unknown>[] {
+    let left = values.length;
     this.pending += left;
     this.#joins++;
-    const onSettled = () => {
+    const pass = <T>(outcome: T): T => {
       this.pending--;
       if (--left === 0) this.#joins--;
+      return outcome;
     };
-    for (const branch of joined) branch.then(onSettled, onSettled);
+    const rethrow = (error: unknown) => {
+      throw pass(error);
+    };
+    return Array.from(values, (value) => Promise.resolve(value).then(pass, rethrow));
   }
 }
 
 /** Makes `Promise.all` and `Promise.allSettled` report what a handler joins outside its steps. */
-export function watchJoins(): void {
+function watchJoins(): void {
   if (joining.isWatched) return;
   joining.isWatched = true;
   const apply = (join: (values: unknown) => unknown, self: unknown, [values]: unknown[]) => {
     const branches = senders.getStore()?.branches;
-    if (!branches || self !== Promise || !Array.isArray(values) || values.length < 2)
-      return join.call(self, values);
-    // Convert them only once, because each call of `then` may run a query builder's query.
-    const joined = Array.from(values, (value) => Promise.resolve(value));
-    branches.add(joined);
-    return join.call(self, joined);
+    const isJoin = self === Promise && Array.isArray(values) && values.length > 1;
+    return join.call(self, isJoin && branches?.isCounting ? branches.add(values) : values);
   };
   // Unlike an assignment, this does not throw if the application has frozen the built-in objects.
   for (const name of ["all", "allSettled"] as const)

@@ -63,7 +63,8 @@ function parse(text: string): Code | undefined {
     const variable = { name, scope: scope.block as Node, mentions, func };
     for (const node of [...(identifiers as Node[]), ...mentions]) variables.set(node, variable);
   }
-  const handler = nodes.find(isFunction)!;
+  const handler = nodes.find(isFunction);
+  if (!handler) return undefined;
   // The only parameter is the job for a queue's handler, and the arguments for a task's.
   const last = variables.get(handler.params[1] ?? handler.params[0]!);
   const isJob = handler.params.length > 1 || last?.mentions.some(({ parent }) => isStepper(parent));
