@@ -70,6 +70,28 @@ for (const [build, [wrap, options]] of Object.entries(builds)) {
   });
 }
 
+test("only a sure change holds a workflow that began before the change was found", async () => {
+  const wakeWith = async (body: string) => {
+    const app = new App({ logger: quiet });
+    const task = app.task("main", {});
+    const deploy = (rest: string) =>
+      task.handle(new Function(`return ${arrow(`await job.waitForSignal("go"); ${rest}`)}`)());
+    const undeploy = deploy("");
+    using recorder = app.testing();
+    const handle = await task.publish();
+    await recorder.drain();
+    undeploy();
+    deploy(body);
+    await handle.signal("go");
+    await recorder.drain();
+    return await handle.result();
+  };
+  const untaken = `let state = "done";
+    await job.step("check", () => { if (args?.isLate) state = "late" }); return state`;
+  assert.equal(await wakeWith(untaken), "done");
+  await assert.rejects(wakeWith(lossy["its input"]!), /has changed its outer variable "lines"/);
+});
+
 const contents = `
   const [{ App }, { cache }] = [LIBRARY, require("node:module").createRequire(process.execPath)];
   const hasParser = () => Object.keys(cache).some((file) => file.includes("acorn"));

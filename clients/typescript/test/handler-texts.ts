@@ -19,8 +19,8 @@ export const correct: Record<string, string> = {
   "warns if a list has errors": `const errors = [];
     await job.step("a", () => { try { api.save() } catch (error) { errors.push(error) } });
     if (errors.length > 0) { job.log.warn(errors.join()); logger.error("failed", { errors }) }`,
-  "an attribute in a nested template": `const title = "a", links = ["b"];
-    await job.step("a", () => \`<p>\${links.map((to) => \`<a title="\${title}">\${to}</a>\`)}</p>\`);
+  "an attribute in a nested template": `const title = "a";
+    await job.step("a", () => api.mail(\`<p>\${String(\`<a title="\${title}">more</a>\`)}</p>\`));
     return title`,
   "returns the input that it modifies": `let lines = [];
     lines = await job.options({ input: lines }).step("a", () => (lines.push(120), lines));
@@ -182,6 +182,8 @@ export const lossy: Record<string, string> = {
   "a field, in a named function": `const state = { order: { total: 0 } };
     const add = () => (state.order.total += 120);
     await job.step("add", add); return state`,
+  "a step behind a wrapper": `const timed = (name, run) => job.options({ timeout: "1m" }).step(name, run);
+    let id; await timed("create", () => { if (!args.never) id = api.id() }); return id`,
   "the condition of a loop": `let round = 0, isPaid = false;
     while (!isPaid && round < 3) await job.step("poll-" + round++, () => (isPaid = true))`,
   "its input": `const lines = [];

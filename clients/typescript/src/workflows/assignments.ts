@@ -27,38 +27,55 @@ import {
 } from "./code.js";
 
 const closing = /^(close|end|release|destroy|dispose|disconnect|quit|rollback)$/;
-const found = new Map<string, Map<string, Verdict[]>>();
+const found = new Map<string, Map<string, Change[]>>();
 
-/** What a function of the handler changes, and the name of its step if that is a literal. */
-interface Verdict {
+export interface Change {
+  /** The text of the step's function. */
+  run: string;
+  /** The name of the step, if that is a literal. */
   step: unknown;
-  variable: string | undefined;
+  variable: string;
+  /** Whether the step may also end without the change. The text cannot tell if it has. */
+  isConditional: boolean;
 }
 
-/** Returns a variable that `run`, the function of the step `name`, changes and `handler` uses. */
-export function findAssigned(handler: string, run: string, name: string): string | undefined {
-  const ofHandler = found.getOrInsertComputed(handler, () => new Map());
-  const verdicts = ofHandler.getOrInsertComputed(run, () => judge(handler, run));
-  // Several steps may have the same text, above all after minifying.
-  return verdicts.find(({ step = name, variable }) => variable && step === name)?.variable;
-}
-
-function judge(handler: string, run: string): Verdict[] {
-  const code = handler.includes(run) ? codeOf(handler) : undefined;
-  if (!code) return [];
-  const isRun = (node: Node) => isFunction(node) && code.text.slice(node.start, node.end) === run;
-  return code.nodes.filter(isRun).map((step) => {
-    const name = isStep(step) ? (step.parent as Call).arguments[0] : undefined;
-    return {
-      step: name?.type === "Literal" ? name.value : undefined,
-      variable: search(code, step),
-    };
+/** Lists the changes that the steps in `handler` would make, by the text of their functions. */
+export function findChanges(handler: string): Map<string, Change[]> {
+  return found.getOrInsertComputed(handler, () => {
+    const code = codeOf(handler);
+    if (!code) return new Map();
+    // Any function without steps of its own may become a step, for example through a wrapper.
+    const calls = code.nodes.filter((node) => isCallOf(node, /^step$/));
+    const steps = code.nodes
+      .filter(isFunction)
+      .filter((node) => !calls.some((call) => isWithin(call, node)));
+    const changes = steps.flatMap((step) => {
+      const name = isStep(step) ? (step.parent as Call).arguments[0] : undefined;
+      return search(code, step).map((node) => ({
+        run: code.text.slice(step.start, step.end),
+        step: name?.type === "Literal" ? name.value : undefined,
+        variable: code.variables.get(node)!.name,
+        isConditional: mayBeSkipped(code, node, step),
+      }));
+    });
+    return Map.groupBy(changes, ({ run }) => run);
   });
+}
+
+function mayBeSkipped({ nodes }: Code, node: Node, step: Node): boolean {
+  const between = ancestorsOf(node).filter((outer) => !isWithin(step, outer));
+  const leaves = (each: Node) => /^(Return|Continue)/.test(each.type) && each.end <= node.start;
+  return (
+    !isWithin(node, step) ||
+    between.some(({ type }) => /^(If|Conditional|Logical|Switch|Catch)|Function/.test(type)) ||
+    nodes.some((each) => isWithin(each, step) && leaves(each))
+  );
 }
 
 const isStep = (node: Node): boolean => isCallOf(node.parent, /^step$/);
 
-function search(code: Code, step: Node): string | undefined {
+/** Returns the identifiers at which `step` changes a variable that the handler uses elsewhere. */
+function search(code: Code, step: Node): Node[] {
   const variables = [...new Set(code.variables.values())];
   // The step also runs the handler's own functions that it names.
   const parts = new Set([step]);
@@ -74,9 +91,9 @@ function search(code: Code, step: Node): string | undefined {
   const callers = variables.find(({ func }) => func === step)?.mentions.filter((n) => !writerOf(n));
   const site = callers?.length === 1 ? callers[0]! : step;
 
-  return variables.find((variable) => {
+  return variables.flatMap((variable) => {
     const { scope, mentions } = variable;
-    if (!isWithin(step, scope) || isWithin(scope, step)) return false;
+    if (!isWithin(step, scope) || isWithin(scope, step)) return [];
     const repeats = (callers?.length ?? 0) > 1 || mayRepeat(site, scope);
     const mayFollow = (node: Node) => {
       if (repeats || shared.some(({ func }) => isWithin(node, func!))) return true;
@@ -85,12 +102,12 @@ function search(code: Code, step: Node): string | undefined {
       return !isInStep(node) && (node.start >= site.end || !isInPlace);
     };
     const changes = mentions.filter((node) => isInStep(node) && changeAt(node, variable));
-    return changes.some((change) => {
+    return changes.filter((change) => {
       const places = placesOf(variable, change);
       const isStale = staleAfter(site, places);
       return places.some((node) => mayFollow(node) && isStale(node) && isUse(code, node, variable));
     });
-  })?.name;
+  });
 }
 
 /** Reports whether `node` may run again while a variable of `scope` keeps its value. */

@@ -1,4 +1,4 @@
-import { findAssigned } from "./assignments.js";
+import { findChanges } from "./assignments.js";
 import { digestsOf, type Digests } from "./digest.js";
 import type { Facts, Step } from "./store.js";
 import type { StepFunction } from "./types.js";
@@ -158,10 +158,19 @@ export class Comparison {
     }
   }
 
+  /** Whether a step of the handler changes a variable under some condition. */
+  get hasConditionalChange(): boolean {
+    const changes = [...findChanges(this.#source()).values()].flat();
+    return changes.some(({ isConditional }) => isConditional);
+  }
+
   /** Names a variable that `run`, the function of the step `name`, changes and the handler uses. */
-  findChange(name: string, run: StepFunction<unknown>): string | undefined {
-    const variable = findAssigned(this.#source(), String(run), name);
-    return variable && `outer variable "${variable}"`;
+  findChange(name: string, run: StepFunction<unknown>, orMayChange: boolean): string | undefined {
+    // Several steps may have the same text, above all after minifying.
+    const change = findChanges(this.#source())
+      .get(String(run))
+      ?.find(({ step = name, isConditional }) => step === name && (orMayChange || !isConditional));
+    return change && `outer variable "${change.variable}"`;
   }
 
   #onMoved(name: string, owner: string): void {

@@ -95,6 +95,12 @@ import { allowUnhandled } from "./unawaited.js";
 import { TypedValue } from "./values.js";
 import { Waiter, type WaitPlan } from "./waiter.js";
 
+/**
+ * The note of a workflow whose handler had a step with a conditional change when it began. Such a
+ * change may never happen, so it does not hold a workflow that was under way before it was found.
+ */
+const conditionalNote = "conditional";
+
 const childOptions = {
   queue: 1,
   delay: 1,
@@ -344,8 +350,7 @@ export class Workflow implements Calls {
           const facts = step?.facts ? { ...step.facts } : stamp();
           Object.assign(facts, toFacts(args));
           facts.once = once;
-          facts.changed =
-            options?.compare === false ? undefined : this.#comparison.findChange(given, run);
+          facts.changed = options?.compare === false ? undefined : this.#findChange(given, run);
           if (facts.failure) delete facts.failure;
           const noted = options?.schema ? this.#notingType(name, options.schema, run) : run;
           return this.#steps.run({ name, run: noted, options, facts }, saved);
@@ -892,6 +897,16 @@ export class Workflow implements Calls {
     const problem = host && findMissingAwait(host.handlerSource);
     if (problem) throw this.#session.stop(mistake(`the handler lacks an await: ${problem}`));
     this.#hasCheckedSource = true;
+    if (host && this.#comparison.hasConditionalChange)
+      this.#session.notebook.add(conditionalNote, true);
+  }
+
+  #findChange(name: string, run: StepFunction<unknown>): string | undefined {
+    return this.#comparison.findChange(
+      name,
+      run,
+      Boolean(this.#session.notebook.get(conditionalNote)),
+    );
   }
 
   /**
