@@ -321,13 +321,6 @@ func (r scriptRun) catch(s *statement) (any, error) {
 }
 
 func (r scriptRun) step(s *statement, name string, onBegin func()) (any, error) {
-	if s.Mutates {
-		var lines []int
-		return task.StepWith(r.ctx, name, task.StepOptions{Input: &lines}, func(context.Context) (any, error) {
-			lines = append(lines, 120)
-			return nil, nil
-		})
-	}
 	f := func(ctx context.Context) (any, error) {
 		onBegin()
 		r.ctx, r.stepKey = ctx, task.StepKey(ctx)

@@ -37,22 +37,6 @@ func TestAcceptedArgumentsStayValid(t *testing.T) {
 	}
 }
 
-// A step may modify an Input that it returns.
-func TestStepReturnsModifiedInput(t *testing.T) {
-	app, bill := task.NewApp(nil, task.AppOptions{}), task.Define[struct{}, int]("bill", task.Options{})
-	bill.Handle(app, func(ctx context.Context, _ struct{}) (int, error) {
-		lines := map[string]int{}
-		lines, err := task.StepWith(ctx, "add", task.StepOptions{Input: lines}, func(context.Context) (map[string]int, error) {
-			lines["lamp"] = 120
-			return lines, nil
-		})
-		return lines["lamp"], err
-	})
-	if got, err := bill.Test(t.Context(), app, struct{}{}); got != 120 || err != nil {
-		t.Errorf("got %d, %v", got, err)
-	}
-}
-
 // The input of a function may vary between runs, unless a loop calls it.
 func TestVaryingInputHoldsOnlyLoops(t *testing.T) {
 	audit := func(context.Context) (int, error) { return 0, nil }

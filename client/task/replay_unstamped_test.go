@@ -342,3 +342,23 @@ func TestUnstampedWorkflowNamesStepFailed(t *testing.T) {
 		wantText(t, d.run(code), "gets a *task.StepFailed, and not the step's own error")
 	})
 }
+
+// Goal: a step may modify its Input. One that a worker of 0.12.0 has marked for
+// that still holds its job.
+func TestStepModifiesItsInput(t *testing.T) {
+	code := func(ctx context.Context) (string, error) {
+		lines := []int{2, 1}
+		task.StepWith(ctx, "sort", task.StepOptions{Input: lines}, func(context.Context) (int, error) {
+			slices.Sort(lines)
+			return 0, nil
+		})
+		return "", awaitDeploy(ctx)
+	}
+	for want, middleware := range map[string][]task.Middleware{"done": nil, "has changed its Input": {task.MarkingSteps()}} {
+		deploying(t, func(d *deployment) {
+			d.opt.Middleware = middleware
+			d.run(code)
+			wantText(t, d.run(code), want)
+		})
+	}
+}

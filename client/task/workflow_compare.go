@@ -126,7 +126,7 @@ func digest(value any) string {
 
 // compareCall compares c with the saved call of the same name, which may be
 // nil. It holds the job if a child has another task, if the items of a loop
-// have changed, or if a skipped step has modified its Input.
+// have changed, or if a skipped step is marked as Changed.
 func (r *run) compareCall(c *call, saved *api.Step) error {
 	recorded := r.facts.of(c.name)
 	if was, is := recorded.Task, c.facts.Task; was != "" && is != "" && was != is && !slices.Contains(c.formerNames, was) {

@@ -21,7 +21,7 @@ type facts struct {
 	// let them change, and lack this fact.
 	Pinned bool `json:"pinned,omitempty"`
 	// Changed names the state of the task's function that the step has changed,
-	// and that a replay would lack.
+	// and that a replay would lack. Only releases up to 0.12.0 record it in Go.
 	Changed string `json:"changed,omitempty"`
 	// Type is the digest of the field names of the value's type. The names
 	// themselves are in a note, so that a loop records them only once.

@@ -29,6 +29,9 @@ import (
 // be the same in each run, and must differ from the names of the job's other
 // calls.
 //
+// A replay does not call f, so return what you need from it, instead of storing
+// that in a variable. The command mortarmqvet reports that mistake.
+//
 // If f fails or panics in its last attempt, Step returns a *StepFailed, and not
 // the error of f. Any other error ends the run, as ErrSuspended does. So steps
 // in the caller's "if err != nil" branch run only after the last attempt has
@@ -66,8 +69,7 @@ type StepOptions struct {
 	// a loop, since the library cannot look into a closure. A digest of
 	// Input is recorded, and compared in each replay and retry. The job is held
 	// if a finished step has another Input and its function is called in a
-	// loop, or if a replay skips a step that has modified its Input.
-	// Any other change only fails App.Check.
+	// loop. Any other change only fails App.Check.
 	// Only exported fields count, and an input of over 64 KiB is not compared.
 	// Default nil: no comparison.
 	Input any
@@ -360,13 +362,6 @@ func (s *stepCall) invoke(ctx context.Context) (value pointer) {
 	}
 	if s.cause == nil && isCutShort && (s.hasTimedOut || r.isInterrupted(ctx)) {
 		s.cause = errCutShort(ctx)
-	}
-	if s.facts.Args == "" {
-		return value
-	}
-	// A step that returns its modified Input gives the change to a replay too.
-	if now := digest(s.opt.Input); now != s.facts.Args && (s.cause != nil || digest(value) != now) {
-		s.facts.Changed = "Input"
 	}
 	return value
 }

@@ -34,6 +34,8 @@ options of any type: [go]
 # Go has time.Duration, and its calls block.
 durations as text: [go]
 await: [go]
+# Go cannot look into a closure. mortarmqvet reads its source instead.
+changed variables: [go]
 # A fake has no worker, and in Go the code around Work needs no hooks.
 process hooks: [go, fake]
 # In Go, a type has its own MarshalJSON, and a step's context is its writer.

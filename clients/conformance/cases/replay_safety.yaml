@@ -92,7 +92,7 @@ a restart publishes again:
     - {expect: done, result: job 3}
 
 a replay that skips a step which has changed a variable diverges:
-  needs: [deploys]
+  needs: [deploys, changed variables]
   tasks:
     order: {do: [{step: add, mutates: true}, wait_for_signal: go, {step: bill, do: [effect: bill]}]}
   events:
@@ -107,7 +107,7 @@ a replay that skips a step which has changed a variable diverges:
     - effects: [bill]
 
 a step may change a variable if no replay skips it:
-  needs: [steps in one run]
+  needs: [steps in one run, changed variables]
   tasks: {order: {do: [{step: add, mutates: true}, {step: bill, do: [value: billed]}]}}
   events:
     - publish: order
