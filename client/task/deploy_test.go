@@ -4,6 +4,7 @@ package task_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -174,6 +175,28 @@ func TestCheckOfPublishes(t *testing.T) {
 				return "", awaitDeploy(ctx)
 			}, task.CheckOptions{}), want)
 		}
+	})
+}
+
+// Goal: a workflow that has a note of 0.12.0 pairs sends that vary, also its
+// later ones. The first run stores that release's note.
+func TestSendNoteOfEarlierRelease(t *testing.T) {
+	const parked = `{"restarts": 0, "notes": {"sent:0123456789abcdef:46d9:82387346:e3b0c4:0:0": {"id": "old"}}}`
+	deploying(t, func(d *deployment) {
+		d.run(func(ctx context.Context) (string, error) {
+			return "", errors.Join(task.SetStatus(ctx, "mortarmq.sent.0", json.RawMessage(parked)), awaitDeploy(ctx))
+		})
+		tokens, later := 0, map[string]bool{}
+		wantText(t, d.run(func(ctx context.Context) (string, error) {
+			tokens++
+			first, _ := add.Publish(ctx, d.app, sum{A: tokens}, task.PublishOptions{}) // a failure ends the run
+			if err := awaitDeploy(ctx); err != nil {
+				return "", err
+			}
+			second, _ := add.Publish(ctx, d.app, sum{A: tokens}, task.PublishOptions{})
+			later[second.ID] = true
+			return fmt.Sprint(first.ID, " ", tokens, len(later)), task.Wait(ctx, "pause", time.Minute)
+		}), `done: "old 2 1"`)
 	})
 }
 

@@ -34,11 +34,11 @@ func (t *Task[Args, Result]) Name() string { return t.def.name }
 // is missing. It returns the same errors as client.Producer.Publish.
 //
 // Outside a workflow's steps, a replay skips a publish without an ID that an
-// earlier run has sent with the same arguments, and returns the same Job.
-// After a suspension or a failure that will be retried, a
-// publish or a signal outside steps is not sent, and returns that error as a
-// step does. It is still sent while another step runs, because it may come from
-// that step.
+// earlier run has sent with the same arguments, and returns the same Job. One
+// whose arguments differ in each run needs an ID or a step, or else the job is
+// held. After a suspension or a failure that will be retried, a publish or a
+// signal outside steps is not sent, and returns that error as a step does. It
+// is still sent while another step runs, because it may come from that step.
 func (t *Task[Args, Result]) Publish(ctx context.Context, app *App, args Args, opt PublishOptions) (Job[Result], error) {
 	job, err := t.def.publish(ctx, app, &args, &opt)
 	return Job[Result](job), err

@@ -26,7 +26,9 @@ const (
 	// A new step alone would hold the workflows that have passed it, and one
 	// patch for a whole loop would skip the rounds that they have yet to run.
 	stepCure  = "into a step that runs only if task.Patched is true for the step's name, so that workflows which have made a later call skip it"
-	sendsCure = "Move the send " + stepCure + ". Proceeding sends those that are in doubt, which can repeat them."
+	sendsCure = "Move the send " + stepCure + ". Or give it an ID, with which this job sends it once more. " +
+		"A send with a new token or time in each run needs one of the two. " +
+		"If a list has changed, proceeding sends the items that are in doubt, which can repeat them."
 
 	// inOutbox stands for the id of a publish into the outbox. The caller's
 	// transaction may have taken its row back, so a replay can neither skip nor

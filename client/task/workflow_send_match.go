@@ -22,6 +22,10 @@ const (
 	exactPosition = -1
 	// withID is the shape in the note of a send with an id.
 	withID = "id"
+	// onlyEqual is the shape in the note of a send that only equal content
+	// matches. Any other shape is a digest, which releases up to 0.12.0 stored
+	// in order to pair sends that vary.
+	onlyEqual = "eq"
 )
 
 // sendGroup stands for the sends to one target between two calls. Its fields
@@ -60,8 +64,8 @@ type sendPlan map[sendSlot]string
 
 // sends matches the publishes and signals that a run sends outside steps with
 // the notes of earlier runs. A replayed send that equals no note is either new,
-// or has arguments that vary. Only the later sends can tell which, so the
-// replay guesses, sends nothing, and checks its guesses at its end. See
+// or takes the place of an earlier one. Only the later sends can tell which, so
+// the replay guesses, sends nothing, and checks its guesses at its end. See
 // docs/design/deploys.md.
 type sends struct {
 	mu           sync.Mutex
@@ -75,6 +79,9 @@ type sends struct {
 	guesses      []*sendMark
 	isIncomplete bool // an earlier run has sent more than it could record
 	isSettled    bool
+	// mayVary says that the workflow has a note of 0.12.0 or earlier, and so
+	// pairs sends that vary until it restarts.
+	mayVary bool
 }
 
 func (s *sends) load(stored notes) {
@@ -87,6 +94,7 @@ func (s *sends) load(stored notes) {
 			continue
 		}
 		s.counts[parts[2] == withID]++
+		s.mayVary = s.mayVary || parts[2] != withID && parts[2] != onlyEqual
 		if stored[droppedNote+key] == nil {
 			position, _ := strconv.Atoi(parts[5]) // begin has written both numbers
 			m := &sendMark{sendSlot{sendGroup{parts[3], parts[4]}, position}, parts[1], parts[2], key}
@@ -112,13 +120,16 @@ func (s *sends) onReturn(call string) {
 // begin returns the outcome with which to skip a send. For a new send, it
 // returns the key of its note instead, which is "" beyond sendsMax.
 func (s *sends) begin(stored notes, target, content, id string, isReplaying, hasBranches bool) (earlier json.RawMessage, key string) {
-	m := &sendMark{content: shortDigest(target+cmp.Or(id, content), 8), shape: shortDigest(strings.Map(dropVarying, content), 2)}
+	m := &sendMark{content: shortDigest(target+cmp.Or(id, content), 8), shape: onlyEqual}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.positions == nil {
 		s.load(stored)
 	}
 	m.sendGroup = sendGroup{shortDigest(target, 4), shortDigest(s.lastCall, 3)}
+	if s.mayVary {
+		m.shape = shortDigest(strings.Map(dropVarying, content), 2)
+	}
 	hasID := id != ""
 	if hasID {
 		m.shape, m.position = withID, exactPosition
@@ -188,7 +199,7 @@ func (s *sends) match(stored notes, m *sendMark, isReplaying, hasBranches bool) 
 			return json.RawMessage(`{"id":"pending"}`)
 		}
 		return stored[placed]
-	default:
+	case s.mayVary:
 		match = placed // a slow branch may get here after the replay has ended
 	}
 	if !s.use(match) {
@@ -214,9 +225,12 @@ func (s *sends) settle(book *factBook, hasProceeded bool) (mustRerun bool, probl
 	}
 	defer func() { s.guesses = nil }()
 	plan := sendPlan{}
-	// If others of a shape have not varied, the rest may be other items.
-	s.pair(plan, (*sendMark).kind, func(m, _ *sendMark) bool { return !s.stable[m.kind()] })
-	s.pair(plan, func(m *sendMark) sendKind { return sendKind{sendGroup: m.sendGroup} }, func(m, note *sendMark) bool { return m.position == note.position })
+	if s.mayVary {
+		// If others of a shape have not varied, the rest may be other items.
+		s.pair(plan, (*sendMark).kind, func(m, _ *sendMark) bool { return !s.stable[m.kind()] })
+		groupOf := func(m *sendMark) sendKind { return sendKind{sendGroup: m.sendGroup} }
+		s.pair(plan, groupOf, func(m, note *sendMark) bool { return m.position == note.position })
+	}
 	if !slices.ContainsFunc(s.guesses, func(m *sendMark) bool { return m.key == "" || plan[m.sendSlot] != m.key }) {
 		return false, ""
 	}

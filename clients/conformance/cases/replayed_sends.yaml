@@ -1,15 +1,15 @@
-# A replay tells a publish whose arguments vary from one that is new, and holds the job in doubt.
+# A replay skips a publish that equals an earlier one, sends one that is new, and holds the job in doubt.
 
-a publish whose arguments vary is sent once:
+a publish with equal arguments is sent once:
   needs: [scheduling]
   tasks:
     mail: &mail {do: [effect: mail]}
     order:
       do:
-        - {publish: mail, args: {n: $run}}
+        - &letter {publish: mail, args: {data: {a: 1, b: 2, c: 3, d: 4, e: 5, f: 6, g: 7, h: 8, i: 9}}}
         - {publish: mail, args: {n: 100}}
         - {wait: first, duration: 10ms}
-        - {publish: mail, args: {n: $run}}
+        - *letter
         - {wait: second, duration: 10ms}
         - {wait: third, duration: 10ms}
         - publish: mail
@@ -19,18 +19,74 @@ a publish whose arguments vary is sent once:
     - reach_queue: {ready: 0, in_flight: 0}
     - counts: {mail: 4}
 
-a varying publish that equals a later one keeps its own handle:
+a list whose item was replaced holds the job, until it proceeds:
   needs: [deploys]
   tasks:
-    mail: *mail
-    order: {do: [{publish: mail, args: {n: 1}}, {wait: a, duration: 10ms}, {publish: mail, args: {n: 2}}, wait_for_signal: go]}
+    mail: &numbered {do: [effect: $n]}
+    order: {do: [{publish: mail, args: {n: 1}}, {publish: mail, args: {n: 2}}, wait_for_signal: go]}
   events:
     - publish: order
     - {expect: suspended, waits_for: go}
+    - reach: "2"
+    - deploy:
+        mail: *numbered
+        order: {do: [{publish: mail, args: {n: 1}}, {publish: mail, args: {n: 3}}, wait_for_signal: go, {wait: pause, duration: 10ms}]}
+    - signal: go
+    - {expect: held, error: sends something else outside steps}
+    - effects: ["1", "2"]
+    - proceed: order
+    - expect: done
+    - reach_queue: {ready: 0, in_flight: 0}
+    - effects: ["1", "2", "3"]
+
+a publish whose arguments vary holds the job:
+  needs: [handles]
+  tasks:
+    mail: *mail
+    order: {do: [{publish: mail, args: {n: $run}}, {wait: pause, duration: 10ms}]}
+  events:
+    - publish: order
+    - {expect: held, error: "sends something else outside steps(.|\\n)*an (id|ID)"}
+
+a varying publish before the wait for a started child holds the job:
+  needs: [scheduling]
+  tasks:
+    mail: *mail
+    pack: {do: [wait_for_signal: packed]}
+    order: {do: [{start: pack, task: pack, args: {n: 1}}, {publish: mail, args: {n: $run}}, result: pack]}
+  events:
+    - publish: order
+    - {expect: suspended, waits_for: pack}
+    - {expect: suspended, job: pack 1, waits_for: packed}
+    - {signal: packed, job: pack 1}
+    - {expect: held, job: order, error: sends something else outside steps}
+    - counts: {mail: 1}
+
+a varying publish that gets an id as its hold advises is sent once more:
+  needs: [deploys]
+  tasks:
+    mail: *mail
+    order: {do: [{publish: mail, args: {n: $run}}, wait_for_signal: go]}
+  events:
+    - publish: order
+    - {expect: suspended, waits_for: go}
+    - signal: go
+    - {expect: held, error: sends it once more}
     - deploy:
         mail: *mail
-        order: {do: [{publish: mail, args: {n: 2}}, {wait: a, duration: 10ms}, {publish: mail, args: {n: 2}}, wait_for_signal: go, publish: mail]}
-    - signal: go
+        order: {do: [{publish: mail, args: {n: $run}, options: {id: mail-17}}, wait_for_signal: go, {wait: pause, duration: 10ms}]}
+      version: v2
+    - expect: done
+    - reach_queue: {ready: 0, in_flight: 0}
+    - counts: {mail: 2}
+
+a retry of a plain task may publish other arguments:
+  needs: [retries]
+  tasks:
+    mail: *mail
+    order: {attempts: 2, do: [{publish: mail, args: {n: $run}}, {fail: down, if: {visit: 1}}, publish: mail]}
+  events:
+    - publish: order
     - {expect: done, result: job 3}
 
 a publish with an empty id is sent once:
@@ -42,12 +98,12 @@ a publish with an empty id is sent once:
     - publish: order
     - {expect: done, result: job 2}
 
-a publish that a deploy has added before a varying one is sent once:
+a publish that a deploy has added before another one is sent once:
   needs: [deploys]
   tasks:
     mail: *mail
     audit: &audit {do: [effect: audit]}
-    order: {do: [{publish: mail, args: {n: $run}}, wait_for_signal: go]}
+    order: {do: [{publish: mail, args: {n: 1}}, wait_for_signal: go]}
   events:
     - publish: order
     - {expect: suspended, waits_for: go}
@@ -59,7 +115,7 @@ a publish that a deploy has added before a varying one is sent once:
           do:
             - publish: audit
             - {publish: mail, args: {data: {to: support}}}
-            - {publish: mail, args: {n: $run}}
+            - {publish: mail, args: {n: 1}}
             - wait_for_signal: go
             - {wait: pause, duration: 10ms}
     - signal: go
@@ -70,7 +126,7 @@ a publish that a deploy has added before a varying one is sent once:
 a list that has grown and shrunk holds the job, until it proceeds:
   needs: [deploys]
   tasks:
-    mail: &numbered {do: [effect: $n]}
+    mail: *numbered
     order: {do: [{publish: mail, args: {n: 1}}, {publish: mail, args: {n: 2}}, wait_for_signal: go]}
   events:
     - publish: order

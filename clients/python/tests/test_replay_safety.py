@@ -49,6 +49,52 @@ def test_a_replay_holds_a_publish_into_the_outbox(app, form):
         run(app, order)
 
 
+def test_a_workflow_with_a_note_of_0_12_0_pairs_sends_that_vary(app):
+    """Goal: that also holds for its later sends. The first run stores that release's note."""
+    note = {"sent:1da1602d293eb753:46d9:63a00b0d:7cc63d:0:0": {"job": "old"}}
+    runs = []
+
+    @app.task("mail")
+    def mail(token: str) -> None: ...
+
+    @app.task
+    def order() -> None:
+        job = current_job()
+        runs.append(mail.publish(f"token-{len(runs)}").id if runs else "old")
+        if len(runs) == 1:
+            job.set_status("mortarmq.sent.0", [0, note])
+        job.wait("a", "1h")
+        mail.publish(f"token-{len(runs)}")
+        job.wait("b", "1h")
+
+    with app.testing() as recorder:
+        handle = order.publish()
+        recorder.drain()
+        handle.result()
+        assert set(runs) == {"old"} and len(recorder.jobs) == 2
+
+
+def test_a_replay_skips_a_send_whose_sets_have_another_order(app):
+    """Goal: the order of a set differs between processes, and here by that of the insertions."""
+    runs = []
+
+    class Letter(pydantic.BaseModel):
+        teams: set[frozenset[int]]
+
+    @app.task
+    def mail(users: set[int], letter: Letter) -> None: ...
+
+    @app.task
+    def order() -> None:
+        runs.append([8, 0, 16] if runs else [16, 0, 8])
+        teams = {frozenset(runs[-1]), *(frozenset([n]) for n in runs[-1])}
+        mail.publish(set(runs[-1]), Letter(teams=teams))
+        current_job().wait("pause", "1h")
+
+    run(app, order)
+    assert list(set(runs[0])) != list(set(runs[1]))
+
+
 def test_a_replay_skips_the_sends_of_a_thread_pool(app):
     """Goal: one pool serves two jobs, and has two equal sends and a nested submit in each."""
     pool = ThreadPoolExecutor(2)

@@ -40,6 +40,26 @@ test("every way to send is skipped by a replay", async () => {
   assert.equal(seen.size, 1);
 });
 
+test("a workflow with a note of 0.12.0 pairs sends that vary, also its later ones", async () => {
+  const note = { "sent:f2ab5e78413267d4:3c80:ba2a7620:e3b0c4:0:0": { sent: { id: "old" } } };
+  const app = new App();
+  const mail = app.task("mail", {}, (_: { token: string }) => {});
+  const runs: string[] = [];
+  const order = app.task("order", {}, async (_, job) => {
+    runs.push(runs.length > 0 ? (await mail.publish({ token: `token-${runs.length}` })).id : "old");
+    if (runs.length === 1) await job.setStatus("mortarmq.sent.0", [0, note]);
+    await job.wait("a", "1h");
+    await mail.publish({ token: `token-${runs.length}` });
+    await job.wait("b", "1h");
+  });
+  using recorder = app.testing();
+  const handle = await order.publish({});
+  await recorder.drain();
+  await handle.result();
+  assert.deepEqual(new Set(runs), new Set(["old"]));
+  assert.equal(recorder.jobs.length, 2);
+});
+
 test("a test's last replay repeats no send that has followed the last call", async () => {
   const app = new App();
   const mail = app.task("mail", {}, (_: { n: number }) => {});

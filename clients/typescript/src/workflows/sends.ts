@@ -1,7 +1,7 @@
 // Remembers the publishes and signals that a handler sends outside steps, so that a replay can skip
-// them. A replayed send that equals no note is either new, or has arguments that vary. Only the
-// later sends can tell which, so the replay guesses, sends nothing, and checks its guesses at its
-// end. See docs/design/deploys.md.
+// them. A replayed send that equals no note is either new, or takes the place of an earlier one.
+// Only the later sends can tell which, so the replay guesses, sends nothing, and checks its guesses
+// at its end. See docs/design/deploys.md.
 import { createHash } from "node:crypto";
 import { toJSON } from "../common/payload.js";
 import {
@@ -34,6 +34,11 @@ const notesPerStatus = 64;
 const exact = "-1";
 /** The shape in the note of a send with an id. */
 const withId = "id";
+/**
+ * The shape in the note of a send that only equal content matches. Any other shape is a digest,
+ * which releases up to 0.12.0 stored in order to pair sends that vary.
+ */
+const onlyEqual = "eq";
 /** The characters of numbers, times and UUIDs. */
 const varying = /[\da-f.:-]+/g;
 
@@ -43,8 +48,9 @@ const tooMany =
 const repeatsRow =
   "the run would repeat a publish into the outbox, whose transaction it cannot see";
 export const sendsCure =
-  `Move the send ${stepCure}. "mortarmq jobs proceed" sends those that are in doubt, which can ` +
-  "repeat them.";
+  `Move the send ${stepCure}. Or give it an id, with which this job sends it once more. A send ` +
+  "with a new token or time in each run needs one of the two. If a list has changed, " +
+  '"mortarmq jobs proceed" sends the items that are in doubt, which can repeat them.';
 
 /** The verdict of `settle` for the next run: the note of each slot, or "" for a new send. */
 export type SendPlan = Map<string, string>;
@@ -65,7 +71,7 @@ export interface Moment {
 /** The value of a status with `parkedPrefix`. It outlasts a restart, but its notes must not. */
 type Parked = [restarts: number, notes: Record<string, Note>];
 
-/** Identifies a send. All fields but the last are digests. */
+/** Identifies a send. Its texts are digests, except for the two fixed shapes. */
 interface Mark {
   content: string;
   /** The content without the characters that vary. */
@@ -146,6 +152,8 @@ export class Sends {
   readonly #stable = new Set<string>();
   readonly #guesses = new Map<Mark, string | undefined>();
   readonly #isIncomplete: boolean;
+  /** A workflow that has a note of 0.12.0 or earlier pairs sends that vary, until it restarts. */
+  readonly #mayVary: boolean;
   readonly #counts = { withId: 0, without: 0 };
 
   constructor(notebook: Notebook) {
@@ -153,6 +161,7 @@ export class Sends {
     this.#isIncomplete = Boolean(notebook.get(sentMore) && !notebook.get(droppedPrefix + sentMore));
     const recorded = notebook.keys(sentPrefix).map((key) => key.split(":"));
     const numbered = recorded.filter(({ length }) => length === 7);
+    this.#mayVary = numbered.some(([, , shape]) => shape !== withId && shape !== onlyEqual);
     for (const parts of numbered.toSorted((a, b) => Number(a[6]) - Number(b[6]))) {
       const [, content = "", shape = "", target = "", after = "", position] = parts;
       const key = parts.join(":");
@@ -206,7 +215,7 @@ export class Sends {
     }
     const mark = {
       content: digest(text, 16),
-      shape: digest(text.replace(varying, ""), 4),
+      shape: this.#mayVary ? digest(text.replace(varying, ""), 4) : onlyEqual,
       target: digest(toJSON([what, content[0]]), 8),
       after: digest(lastCall, 6),
     };
@@ -239,7 +248,7 @@ export class Sends {
     } else if (isReplaying && mayRepeat) {
       this.#guesses.set(mark, placed);
       return placed ? this.#notebook.factsOf(placed).sent : { id: "pending" };
-    } else {
+    } else if (this.#mayVary) {
       match = placed; // a slow branch may get here after the replay has ended
     }
     return match && this.#unused.delete(match) ? this.#notebook.factsOf(match).sent : undefined;
@@ -265,9 +274,11 @@ export class Sends {
   settle(plan: SendPlan, hasProceeded: boolean): { mustRerun?: true; problem?: string } {
     const guesses = [...this.#guesses];
     const pairs = new Map<Mark, string>();
-    // If others of a shape have not varied, the rest may be other items.
-    this.#pair(pairs, kindOf, (mark) => !this.#stable.has(kindOf(mark)));
-    this.#pair(pairs, groupOf, (mark, note) => mark.position === note.position);
+    if (this.#mayVary) {
+      // If others of a shape have not varied, the rest may be other items.
+      this.#pair(pairs, kindOf, (mark) => !this.#stable.has(kindOf(mark)));
+      this.#pair(pairs, groupOf, (mark, note) => mark.position === note.position);
+    }
     this.#guesses.clear();
     if (guesses.every(([mark, key]) => key && pairs.get(mark) === key)) return {};
     const added = new Set(guesses.flatMap(([mark]) => (pairs.has(mark) ? [] : mark.target)));

@@ -23,6 +23,7 @@ from .hints import has_sentinel, return_type
 from .nulls import fill_nulls
 from .parts import SCALARS, is_mapping, path_text, rebuild, rebuild_in_bulk
 from .schema import Schema, schema_of
+from .sets import sort_if_set
 from .stable import Load, Site, find_sites, first_keys
 from .unknown import find_unknown
 from .unset import mark_needed_fields
@@ -124,10 +125,11 @@ class Converter:
             checked = schema.validate(value)
             if schema.has_times and self._strictness.refuses_changes:
                 rebuild(checked, self._refuse_lost_zone)
-            if schema.has_models and self._omits_defaults:
-                data = schema.write(mark_needed_fields(schema, checked), exclude_unset=True)
-            else:
-                data = schema.write(checked)
+            omits = schema.has_models and self._omits_defaults
+            written = mark_needed_fields(schema, checked) if omits else checked
+            if schema.has_sets:
+                written = rebuild(written, sort_if_set)
+            data = schema.write(written, exclude_unset=omits)
             if schema.is_plain and is_equal(value, parse_json(data)):
                 return data
             arrived = schema.read(data)

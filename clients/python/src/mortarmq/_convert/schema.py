@@ -59,6 +59,7 @@ class Schema:
         self.exact_types = {t for t in (str, int, bool) if hint is t or hint is pydantic.JsonValue}
         self.has_models = "model" in kinds
         self._has_floats = "float" in kinds and hint is not pydantic.JsonValue
+        self.has_sets = not kinds.isdisjoint(("set", "frozenset"))
         self.has_times = "time" in kinds
         self.has_durations = "timedelta" in kinds
         self.has_iterables = "generator" in kinds

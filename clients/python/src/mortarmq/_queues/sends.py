@@ -1,8 +1,8 @@
 """Remembers the publishes and signals that a handler sends outside steps.
 
 Each one becomes a note of the workflow, so that a replay can skip it. A replayed send that equals
-no note is either new, or has arguments that vary. Only the later sends can tell which, so the
-replay guesses, sends nothing, and checks its guesses at its end. See docs/design/deploys.md.
+no note is either new, or takes the place of an earlier one. Only the later sends can tell which, so
+the replay guesses, sends nothing, and checks its guesses at its end. See docs/design/deploys.md.
 """
 
 from __future__ import annotations
@@ -31,8 +31,9 @@ _DROPPED = f"{SENT}dropped:"
 # The position in a note that only an equal send after the same call matches. It is for a send with
 # an id, and for one after the last call of a failed run, whose retry may take another path.
 _EXACT = "-1"
-# The shape in the note of a send with an id.
-_WITH_ID = "id"
+# The shapes in the note of a send with an id, and of one that only equal content matches. Any other
+# shape is a digest, which releases up to 0.12.0 stored in order to pair sends that vary.
+_WITH_ID, _EQUAL = "id", "eq"
 # The characters of numbers, times and UUIDs.
 _VARYING = b"0123456789abcdef.:-"
 _TOO_MANY = (
@@ -75,7 +76,7 @@ class Moment(NamedTuple):
 
 
 class _Mark(NamedTuple):
-    """Identifies a send. All fields but the last are digests."""
+    """Identifies a send. Its texts are digests, except for the two fixed shapes."""
 
     content: str
     shape: str  # the content without the characters that vary
@@ -158,6 +159,8 @@ class Sends:
         recorded = [(key.split(":"), key) for key in notes if key.startswith(SENT)]
         numbered = sorted((int(parts[6]), parts, key) for parts, key in recorded if len(parts) == 7)
         self._recorded = {parts[1] for _, parts, _ in numbered}
+        # A workflow that has a note of such a release keeps that rule until it restarts.
+        self._may_vary = any(parts[2] not in (_WITH_ID, _EQUAL) for _, parts, _ in numbered)
         self._counts = Counter(parts[2] == _WITH_ID for _, parts, _ in numbered)
         for _, (_, content, shape, target, after, position, _), key in numbered:
             if _DROPPED + key in notes:
@@ -181,7 +184,7 @@ class Sends:
             if has_id:
                 mark = _Mark(digest, _WITH_ID, *group, int(_EXACT))
             else:
-                shape = _digest(data.translate(None, _VARYING), 2)
+                shape = _digest(data.translate(None, _VARYING), 2) if self._may_vary else _EQUAL
                 mark = _Mark(digest, shape, *group, self._positions[group])
                 self._positions[group] += 1
             if keys := self._exact.get((digest, group)):
@@ -228,7 +231,7 @@ class Sends:
         elif moment.is_replaying and not self._is_settled and self._may_repeat(mark):
             self._guesses[mark] = placed
             return self._notes.get(placed) if placed else {"job": "pending"}
-        else:
+        elif self._may_vary:
             match = placed  # a slow branch may get here after the replay has ended
         return self._notes.get(match) if match and unused.pop(match, None) else None
 
@@ -246,8 +249,9 @@ class Sends:
             self._is_settled = True
             guesses, self._guesses = self._guesses, {}
             pairs: dict[_Mark, str] = {}
-            self._pair(guesses, pairs, by_shape=True)
-            self._pair(guesses, pairs, by_shape=False)
+            if self._may_vary:
+                self._pair(guesses, pairs, by_shape=True)
+                self._pair(guesses, pairs, by_shape=False)
             if all(key and pairs.get(mark) == key for mark, key in guesses.items()):
                 return False, ""
             new = {mark.target for mark in guesses if mark not in pairs}

@@ -124,8 +124,9 @@ class Sender:
         send.record(job.note(self.queue))
         return job
 
-    def send(self, value: str) -> JobRef:
-        if (send := self.begin(value)).earlier is not None:
+    def send(self, value: str, compared: str = "") -> JobRef:
+        """Publish `value`. If that has parts which vary, a replay looks at `compared` instead."""
+        if (send := self.begin(compared or value)).earlier is not None:
             return self._recalled(send.earlier)
         return self._noted(send, self._send(value))
 

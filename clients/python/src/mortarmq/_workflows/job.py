@@ -106,10 +106,10 @@ class Job(Value):
     If the handler returns while a step is running, the step is finished and saved. An open wait is
     dropped if a call that overlapped it has returned, and is an error otherwise.
 
-    A replay skips a publish or a signal without an `id` that was sent outside steps. It is not sent
-    after a wait or a step's retry has ended the run, as from a `finally` block. A handler that has
-    not returned a few seconds after the end of its run is cancelled, or abandoned if it is a
-    thread.
+    A replay skips a publish or a signal that was sent outside steps. One whose arguments differ in
+    each run needs an `id` or a step, or else the job diverges. It is not sent after a wait or a
+    step's retry has ended the run, as from a `finally` block. A handler that has not returned a few
+    seconds after the end of its run is cancelled, or abandoned if it is a thread.
     """
 
     _workflow: Workflow | None = None  # created on first use, so that plain jobs pay nothing

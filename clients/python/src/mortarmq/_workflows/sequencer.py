@@ -88,8 +88,9 @@ _MISSING_CURE = (
     "branch into such a step too."
 )
 _SENDS_CURE = (
-    f"Move the send {STEP_CURE}. "
-    "`mortarmq jobs proceed` sends those that are in doubt, which can repeat them."
+    f"Move the send {STEP_CURE}. Or give it an id, with which this job sends it once more. A send "
+    "with a new token or time in each run needs one of the two. If a list has changed, "
+    "`mortarmq jobs proceed` sends the items that are in doubt, which can repeat them."
 )
 _NO_PLACE = Place(Saved())
 

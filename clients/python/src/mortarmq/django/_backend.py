@@ -319,7 +319,7 @@ class Backend(BaseTaskBackend):
         twin = twins[task.module_path].options(**(self._job_options | self._hooks))
         at = read_time(run_after) if run_after else None
         twin = twin.options(queue=task.queue_name, priority=_priority(task.priority), at=at)
-        job = sender_of(twin).send(to_json(value))
+        job = sender_of(twin).send(to_json(value), to_json([value["args"], value["kwargs"]]))
         result = _task_result(task.queue_name, job.id, "READY", value | {"task": twin.name})
         signals.task_enqueued.send(type(self), task_result=result)
         return result

@@ -9,7 +9,7 @@ from asgiref.sync import sync_to_async
 from django.db import IntegrityError, connection, transaction
 from django.test import TestCase
 
-from mortarmq import App, Call, Client, Event, Reject
+from mortarmq import App, Call, Client, Event, Reject, current_job
 from mortarmq.django import app
 from mortarmq.testing import Broker
 
@@ -32,6 +32,12 @@ def sign_up() -> None:
     greet.publish_on_commit("outside")
 
 
+@app.task
+def remind() -> None:
+    repeat.enqueue("a", 2)
+    current_job().wait("pause", "1h")
+
+
 class DrainTest(TestCase):
     def test_a_task_commits(self) -> None:
         with app.testing() as recorder:
@@ -47,6 +53,12 @@ class DrainTest(TestCase):
             await recorder.adrain()
         results = [job.result for job in recorder.jobs[1:]]
         self.assertEqual(results, ["hello committed", "hello outside"])
+
+    def test_a_replay_skips_an_enqueue_although_its_time_differs(self) -> None:
+        with app.testing() as recorder:
+            remind.publish()
+            recorder.drain()
+        self.assertEqual([job.state for job in recorder.jobs], ["done", "done"])
 
     def test_a_task_of_django_refuses_nan(self) -> None:
         with app.testing(), self.assertRaisesRegex(TypeError, "no infinity and no NaN"):
