@@ -1,6 +1,7 @@
 package task
 
 import (
+	"cmp"
 	"fmt"
 	"runtime"
 	"slices"
@@ -37,17 +38,21 @@ type calleeCalls struct {
 	names      map[string]string
 	isRepeated bool // it has had calls with different names
 	isComputed bool // one of the names seems to be no literal
-	changed    []string
+	// changed is the first finished call with other arguments. isReported says
+	// that inLoop has returned it.
+	changed    string
+	isReported bool
 }
 
 // inLoop records a call that the code at site has made. hasChanged says that it
 // is finished, and has other arguments. Once its callee is called in a loop,
-// inLoop returns the names of the changed calls, each only once.
+// inLoop returns the name of the first changed call, but only once: an operator
+// who accepts it accepts the loop, or else each round would hold the job.
 //
 // Calls whose names are all literals are no loop. A program cannot see its
 // literals, so a name counts as one if it has no digit, and is the only name
 // from its site.
-func (c *changedCalls) inLoop(name, callee, site string, hasChanged bool) (changed []string) {
+func (c *changedCalls) inLoop(name, callee, site string, hasChanged bool) (changed string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.callees[callee] == nil {
@@ -60,10 +65,10 @@ func (c *changedCalls) inLoop(name, callee, site string, hasChanged bool) (chang
 	calls.isRepeated = calls.isRepeated || len(calls.names) > 1 || calls.names[site] != name
 	calls.isComputed = calls.isComputed || calls.names[site] != name || strings.ContainsAny(name, "0123456789")
 	if hasChanged {
-		calls.changed = append(calls.changed, name)
+		calls.changed = cmp.Or(calls.changed, name)
 	}
-	if calls.isRepeated && calls.isComputed {
-		changed, calls.changed = calls.changed, nil
+	if calls.isRepeated && calls.isComputed && !calls.isReported {
+		changed, calls.isReported = calls.changed, calls.changed != ""
 	}
 	return changed
 }
@@ -154,7 +159,7 @@ func (r *run) compareCall(c *call, saved *api.Step) error {
 	}
 	// The saved result of such a call stands for other items than the rest of
 	// the loop assumes.
-	for _, name := range r.changed.inLoop(c.name, c.callee, site, hasChanged && isFinished && recorded.Pinned) {
+	if name := r.changed.inLoop(c.name, c.callee, site, hasChanged && isFinished && recorded.Pinned); name != "" {
 		problem := fmt.Sprintf("%q has other arguments than were recorded, and its function or task is called under computed names, "+
 			"so a loop could skip or repeat items", name)
 		if err := r.mismatch(name, problem, "Restore the old arguments, or put the change behind task.Patched. "+

@@ -207,11 +207,16 @@ func (r *run) isSurelyFirst() bool {
 	return len(r.facts.byStep) == 0 && (d == nil || d.Attempt == 1 && !d.FromDLQ && r.id == d.JobID())
 }
 
-// encodeFacts returns the facts of a call for the request that stores them.
-func (r *run) encodeFacts(c *call) []byte {
+// noteSkipped notes the saved calls that the replay has gone on without.
+func (r *run) noteSkipped() {
 	for _, skipped := range r.replay.Skipped() {
 		r.facts.note(skippedKey(skipped), trueNote)
 	}
+}
+
+// encodeFacts returns the facts of a call for the request that stores them.
+func (r *run) encodeFacts(c *call) []byte {
+	r.noteSkipped()
 	r.facts.attachNotes(c.name, &c.facts)
 	c.facts.Stamp = r.clock.Final(c.facts.Stamp)
 	text, _ := json.Marshal(&c.facts) // cannot fail: the raw fields are valid JSON

@@ -156,10 +156,14 @@ func (r *run) parkedIn(entry *api.StatusEntry) notes {
 }
 
 // parkingRequests returns the requests that store, as statuses, the sends which
-// no call has carried. A parked note stays in its status, so that a crash
-// between two requests loses none.
+// no call has carried. They also store what proceeding has decided, or else the
+// next run would be held again. A parked note stays in its status, so that a
+// crash between two requests loses none.
 func (r *run) parkingRequests(hasFailed bool) (requests []request) {
-	unsent := r.facts.unsent(sentNote)
+	if r.page.Proceed {
+		r.noteSkipped()
+	}
+	unsent := r.facts.unsent("")
 	if len(unsent) == 0 {
 		return nil
 	}
@@ -172,6 +176,10 @@ func (r *run) parkingRequests(hasFailed bool) (requests []request) {
 			}
 		}
 	}
+	maps.DeleteFunc(unsent, func(key string, _ json.RawMessage) bool {
+		isDecided := strings.HasPrefix(key, acceptedNote) || strings.HasPrefix(key, skippedNote)
+		return !strings.HasPrefix(key, sentNote) && !(r.page.Proceed && isDecided)
+	})
 	for i, fresh := 0, slices.Sorted(maps.Keys(unsent)); len(fresh) > 0; i++ {
 		name := fmt.Sprint(parkedPrefix, i)
 		parked := kept[name]
@@ -180,7 +188,7 @@ func (r *run) parkingRequests(hasFailed bool) (requests []request) {
 		}
 		for ; len(fresh) > 0 && len(parked) < notesPerStatus; fresh = fresh[1:] {
 			parts := strings.Split(fresh[0], ":")
-			if hasFailed && len(parts) == 7 {
+			if hasFailed && strings.HasPrefix(fresh[0], sentNote) && len(parts) == 7 {
 				parts[5] = strconv.Itoa(exactPosition)
 			}
 			parked = withEntry(parked, strings.Join(parts, ":"), unsent[fresh[0]])

@@ -160,3 +160,104 @@ a wait inside a step is not retried:
     - publish: chat
     - {expect: dead, error: inside}
     - effects: [model]
+
+a loop over children whose arguments vary needs to proceed only once:
+  needs: [deploys]
+  tasks:
+    pay: {do: [effect: paid]}
+    payroll:
+      do:
+        - {call: pay-0, task: pay, args: {n: $run}}
+        - wait_for_signal: go
+        - {call: pay-1, task: pay, args: {n: $run}}
+        - {wait: first, duration: 10ms}
+        - {call: pay-2, task: pay, args: {n: $run}}
+        - {wait: second, duration: 10ms}
+  events:
+    - publish: payroll
+    - {expect: suspended, waits_for: go}
+    - signal: go
+    - {expect: held, error: pay-0.*computed names}
+    - proceed: payroll
+    - expect: done
+    - effects: [paid, paid, paid]
+
+proceeding accepts other arguments only for the loop that had them:
+  needs: [deploys]
+  tasks:
+    pay: {do: [effect: paid]}
+    mail: {do: [effect: mailed]}
+    payroll:
+      do:
+        - {call: pay-0, task: pay, args: {n: $run}}
+        - wait_for_signal: go
+        - {call: pay-1, task: pay, args: {n: $run}}
+        - {call: mail-0, task: mail, args: {n: $run}}
+        - {wait: pause, duration: 10ms}
+        - {call: mail-1, task: mail, args: {n: $run}}
+  events:
+    - publish: payroll
+    - {expect: suspended, waits_for: go}
+    - signal: go
+    - {expect: held, error: pay-0.*computed names}
+    - proceed: payroll
+    - {expect: held, error: mail-0.*computed names}
+    - effects: [paid, paid, mailed]
+
+a job that only waits for started children needs to proceed only once:
+  needs: [deploys]
+  tasks:
+    pack: &pack {do: [wait_for_signal: packed]}
+    order:
+      do:
+        - {start: pack-1, task: pack, args: {n: 1}}
+        - {start: pack-2, task: pack, args: {n: 2}}
+        - {start: pack-3, task: pack, args: {n: 3}}
+        - {result: pack-1}
+  events:
+    - publish: order
+    - {expect: suspended, waits_for: pack-1}
+    - {expect: suspended, job: pack 1, waits_for: packed}
+    - {expect: suspended, job: pack 2, waits_for: packed}
+    - {expect: suspended, job: pack 3, waits_for: packed}
+    - deploy:
+        pack: *pack
+        order:
+          do:
+            - {start: pack-1, task: pack, args: {n: 11}}
+            - {start: pack-2, task: pack, args: {n: 12}}
+            - {start: pack-3, task: pack, args: {n: 13}}
+            - &results {list: [result: pack-1, result: pack-2, result: pack-3]}
+    - {signal: packed, job: pack 1}
+    - {expect: held, job: order, error: computed names}
+    - proceed: order
+    - {expect: suspended, job: order, waits_for: pack-2}
+    - {signal: packed, job: pack 2}
+    - {expect: suspended, job: order, waits_for: pack-3}
+    - {signal: packed, job: pack 3}
+    - {expect: done, job: order}
+
+such a job also needs to proceed only once if it lacks a call:
+  needs: [deploys]
+  tasks:
+    pack: *pack
+    order:
+      do:
+        - {step: audit, do: [effect: audit]}
+        - &starts {list: [{start: pack-1, task: pack, args: {n: 1}}, {start: pack-2, task: pack, args: {n: 2}}, {start: pack-3, task: pack, args: {n: 3}}]}
+        - *results
+  events:
+    - publish: order
+    - {expect: suspended, waits_for: pack-1}
+    - {expect: suspended, job: pack 1, waits_for: packed}
+    - {expect: suspended, job: pack 2, waits_for: packed}
+    - {expect: suspended, job: pack 3, waits_for: packed}
+    - deploy: {pack: *pack, order: {do: [*starts, *results]}}
+    - {signal: packed, job: pack 1}
+    - {expect: held, job: order, error: audit}
+    - proceed: order
+    - {expect: suspended, job: order, waits_for: pack-2}
+    - {signal: packed, job: pack 2}
+    - {expect: suspended, job: order, waits_for: pack-3}
+    - {signal: packed, job: pack 3}
+    - {expect: done, job: order}

@@ -15,8 +15,10 @@ type Callee = string | StepFunction<unknown>;
 /** The calls of one callee in a run. */
 interface Calls {
   names: Set<string>;
-  /** The finished calls that have other arguments. */
-  changed: string[];
+  /** The first finished call that has other arguments. */
+  changed?: string;
+  /** Set once an operator has accepted that call. Otherwise each round would hold the job. */
+  isAccepted?: true;
 }
 
 const digestKinds = ["args", "full"] as const;
@@ -109,21 +111,20 @@ export class Comparison {
    */
   #checkLoop(name: string, callee: Callee, hasChanged: boolean): void {
     const key = identify(callee, "");
-    if (!this.#callees.has(key)) this.#callees.set(key, { names: new Set(), changed: [] });
+    if (!this.#callees.has(key)) this.#callees.set(key, { names: new Set() });
     const calls = this.#callees.get(key)!;
     calls.names.add(name);
-    if (hasChanged) calls.changed.push(name);
-    if (calls.changed.length === 0 || calls.names.size === 1) return;
+    if (hasChanged) calls.changed ??= name;
+    if (calls.isAccepted || calls.changed === undefined || calls.names.size === 1) return;
     const source = this.#source();
     const isLiteral = (each: string) =>
       [`"${each}"`, `'${each}'`, `\`${each}\``].some((literal) => source.includes(literal));
     if ([...calls.names].every(isLiteral)) return;
-    for (const changed of calls.changed.splice(0)) {
-      const problem =
-        `"${changed}" has other arguments than were recorded, and its function or task is called ` +
-        "under computed names, so a loop could skip or repeat items";
-      this.#hold(changed, problem, loopCure);
-    }
+    const problem =
+      `"${calls.changed}" has other arguments than were recorded, and its function or task is ` +
+      "called under computed names, so a loop could skip or repeat items";
+    this.#hold(calls.changed, problem, loopCure);
+    calls.isAccepted = true;
   }
 
   /** Holds the job if the finished `step` has changed a variable of the handler. */

@@ -27,6 +27,8 @@ const droppedPrefix = `${sentPrefix}dropped:`;
 /** The prefix of the status keys that keep the notes of sends until a call can carry them. */
 export const parkedPrefix = "mortarmq.sent.";
 const notesPerStatus = 64;
+/** Matches the keys of the notes in which a run records what `jobs proceed` has decided. */
+const decided = /^(accepted|skipped):/;
 /**
  * The position in a note that only an equal send after the same call matches. It is for a send with
  * an id, and for one after the last call of a failed run, whose retry may take another path.
@@ -71,6 +73,13 @@ export interface Moment {
 /** The value of a status with `parkedPrefix`. It outlasts a restart, but its notes must not. */
 type Parked = [restarts: number, notes: Record<string, Note>];
 
+/** What a run has loaded, as far as `parkSends` needs it. */
+interface Parking {
+  statuses: ReadonlyMap<string, Status> | undefined;
+  restarts: number;
+  proceeds: boolean;
+}
+
 /** Identifies a send. Its texts are digests, except for the two fixed shapes. */
 interface Mark {
   content: string;
@@ -92,7 +101,7 @@ const digest = (text: string, chars: number): string =>
 
 function asExact(key: string): string {
   const parts = key.split(":");
-  return parts.length === 7 ? parts.with(5, exact).join(":") : key;
+  return key.startsWith(sentPrefix) && parts.length === 7 ? parts.with(5, exact).join(":") : key;
 }
 
 /** Returns the notes that the status `name` keeps for the present run of the workflow. */
@@ -103,23 +112,25 @@ export function parkedIn(name: string, { value }: Status, restarts: number): [st
 }
 
 /**
- * Yields the changes that store, as statuses, the sends which no call has carried. A parked note
- * stays in its status, so that a crash between two requests loses none.
+ * Yields the changes that store, as statuses, the sends which no call has carried. They also store
+ * what `jobs proceed` has decided, or else the next run would be held again. A parked note stays in
+ * its status, so that a crash between two requests loses none.
  */
 export function* parkSends(
   notebook: Notebook,
-  statuses: ReadonlyMap<string, Status> | undefined,
-  restarts: number,
+  { statuses, restarts, proceeds }: Parking,
   hasFailed: boolean,
 ): Generator<{ action: "status"; name: string; version: number; value: Parked }> {
-  const unsent = new Map(notebook.unsent(sentPrefix));
+  const unsent = new Map(notebook.unsent(""));
   if (unsent.size === 0) return;
   const kept = new Map<string, [string, Note][]>();
   for (const [name, status] of statuses ?? []) {
     const notes = parkedIn(name, status, restarts).filter(([key]) => unsent.delete(key));
     kept.set(name, notes);
   }
-  const fresh = [...unsent].map(([key, note]) => [hasFailed ? asExact(key) : key, note] as const);
+  const fresh = [...unsent]
+    .filter(([key]) => key.startsWith(sentPrefix) || (proceeds && decided.test(key)))
+    .map(([key, note]) => [hasFailed ? asExact(key) : key, note] as const);
   for (let index = 0; fresh.length > 0; index++) {
     const name = parkedPrefix + index;
     const old = kept.get(name) ?? [];

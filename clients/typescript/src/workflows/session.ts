@@ -250,6 +250,8 @@ export class Session {
   /** The statuses that earlier runs have saved. */
   statuses: Saved["statuses"] | undefined;
   restarts = 0;
+  /** Whether an operator has let the job proceed. */
+  proceeds = false;
   /** Counts the workflow calls that the handler has begun. */
   calls = 0;
   endedWaits = 0;
@@ -435,15 +437,14 @@ export class Session {
     do {
       await this.untilSent();
       count = countNotes();
-      for (const change of parkSends(this.notebook, this.statuses, this.restarts, false))
-        await this.change(change);
+      for (const change of parkSends(this.notebook, this, false)) await this.change(change);
     } while (this.#sending.size > 0 || countNotes() > count);
   }
 
   /** Stores the notes of a failed run's sends that no call has carried, so a retry skips them. */
   async parkAfterFailure(): Promise<void> {
     if (!this.store || this.isDry) return;
-    for (const change of parkSends(this.notebook, this.statuses, this.restarts, true)) {
+    for (const change of parkSends(this.notebook, this, true)) {
       try {
         await this.store.change(this.delivery.receipt, change);
       } catch {
@@ -453,10 +454,11 @@ export class Session {
   }
 
   /** Loads the notes of `saved`, including those that `parkSends` has stored. */
-  loadNotes({ steps, statuses, restarts }: Saved): void {
+  loadNotes({ steps, statuses, restarts, proceeds }: Saved): void {
     this.notebook.load(steps.values());
     this.statuses = statuses;
     this.restarts = restarts;
+    this.proceeds = proceeds;
     for (const [name, status] of statuses) {
       for (const [key, note] of parkedIn(name, status, restarts)) this.notebook.add(key, note);
     }

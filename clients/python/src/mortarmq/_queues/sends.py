@@ -28,6 +28,8 @@ SENT = "sent:"
 SENT_MORE = f"{SENT}more"
 # The prefix of a note which says that another note stands for no send of the present code.
 _DROPPED = f"{SENT}dropped:"
+# The prefixes of the notes in which a run records what `jobs proceed` has decided.
+_DECIDED = ("accepted:", "skipped:")
 # The position in a note that only an equal send after the same call matches. It is for a send with
 # an id, and for one after the last call of a failed run, whose retry may take another path.
 _EXACT = "-1"
@@ -103,20 +105,24 @@ def _digest_call(name: str) -> str:
 
 def _as_exact(key: str) -> str:
     parts = key.split(":")
-    return ":".join([*parts[:5], _EXACT, parts[6]]) if len(parts) == 7 else key
+    is_send = key.startswith(SENT) and len(parts) == 7
+    return ":".join([*parts[:5], _EXACT, parts[6]]) if is_send else key
 
 
 def park_sends(notes: Notes, saved: Saved, has_failed: bool = False) -> list[JSON]:
     """Return the /step requests that store, as statuses, the sends which no call has carried.
 
-    A parked note stays in its status, so that a crash between two requests loses none.
+    They also store what `jobs proceed` has decided, or else the next run would be held again. A
+    parked note stays in its status, so that a crash between two requests loses none.
     """
-    unsent, kept, requests = dict(notes.unsent(SENT)), {}, []
+    unsent, kept, requests = dict(notes.unsent("")), {}, []
     for name, status in saved.parked.items():
         restarts, parked = status.get("value") or (None, {})
         if restarts == saved.restarts:
             kept[name] = {key: unsent.pop(key) for key in parked if key in unsent}
-    fresh = ((_as_exact(key) if has_failed else key, note) for key, note in unsent.items())
+    prefixes = (SENT, *_DECIDED) if saved.proceed else SENT
+    keys = [key for key in unsent if key.startswith(prefixes)]
+    fresh = ((_as_exact(key) if has_failed else key, unsent[key]) for key in keys)
     for index in itertools.count():
         name = f"{PARKED_KEY}{index}"
         old = kept.get(name, {})

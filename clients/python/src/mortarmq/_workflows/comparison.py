@@ -104,6 +104,7 @@ class Comparison:
         # By function or task: the name of its first call, and a finished call with other arguments.
         self._first: dict[object, str] = {}
         self._changed: dict[object, str] = {}
+        self._accepted: set[object] = set()  # those whose other arguments an operator has accepted
         self._repeated: set[object] = set()  # those that were called under several names
         self._computed: set[object] = set()  # those with a name that is not a literal
 
@@ -141,7 +142,8 @@ class Comparison:
         """Diverge if `callee` is called in a loop, and a finished call has other arguments.
 
         Its saved result then stands for other items than the rest of the loop assumes. Calls whose
-        names are all literals are no loop, because their number does not depend on any data.
+        names are all literals are no loop, because their number does not depend on any data. An
+        operator who accepts one such call accepts the loop, or else each round would hold the job.
         """
         if not (facts and self._job.saved.steps):
             return facts
@@ -149,8 +151,11 @@ class Comparison:
         old = facts_of(step)
         is_finished = step.get("kind") == "set" or step.get("state") in ("done", "caught")
         has_changed = "pinned" in old and not is_same(_recorded_forms(old), _all_forms(facts))
-        if is_finished and has_changed and not self._job.notes.accepts(name):
-            self._changed.setdefault(callee, name)
+        if is_finished and has_changed:
+            if self._job.notes.accepts(name):
+                self._accepted.add(callee)
+            elif callee not in self._accepted:
+                self._changed.setdefault(callee, name)
         if self._first.setdefault(callee, name) != name:
             self._repeated.add(callee)
         if callee not in self._computed and not is_literal(self._job, name):
