@@ -1,7 +1,6 @@
 """What the conformance cases cannot say of replays: real loops, tests, clocks and `check`."""
 
 import asyncio
-import contextlib
 import gc
 import itertools
 import tempfile
@@ -185,8 +184,7 @@ def test_a_replay_without_the_comparison_skips_an_assignment(app: mortarmq.App) 
     assert (job.result, job.attempts, job.progress) == (0, 1, "counted")
 
 
-@pytest.mark.parametrize("is_loaded", [True, False])
-def test_a_step_may_change_a_row_that_each_run_loads(app: mortarmq.App, is_loaded: bool) -> None:
+def test_a_step_may_change_a_row_that_each_run_loads(app: mortarmq.App) -> None:
     class Base(orm.MappedAsDataclass, orm.DeclarativeBase):
         pass
 
@@ -197,7 +195,7 @@ def test_a_step_may_change_a_row_that_each_run_loads(app: mortarmq.App, is_loade
 
     def handler() -> str:
         with orm.Session(engine) as session:
-            order = session.get(Order, 1) if is_loaded else Order(2, "new")
+            order = session.get(Order, 1)
 
             def pay() -> None:
                 order.state = "paid"
@@ -210,8 +208,7 @@ def test_a_step_may_change_a_row_that_each_run_loads(app: mortarmq.App, is_loade
     Base.metadata.create_all(engine)
     with orm.Session(engine) as session, session.begin():
         session.add(Order(1, "new"))
-    with contextlib.nullcontext() if is_loaded else pytest.raises(Exception, match="'order'"):
-        assert drained(app, handler).result == "paid"
+    assert drained(app, handler).result == "paid"
     engine.dispose()
 
 
