@@ -80,12 +80,17 @@ func (c *Client) callInto(ctx context.Context, r endpoint.Request, answer any, w
 // makes itself (see workflow.WaitKey) is always repeatable, and is retried
 // after more kinds of errors.
 func (c *Client) repeatCall(ctx context.Context, m *wire.Call, repeatable bool, answer any, whenBusy error) error {
+	return c.finishCall(ctx, m, c.startCall(ctx, m), repeatable, answer, whenBusy)
+}
+
+// finishCall is repeatCall for a call whose first try has been started.
+func (c *Client) finishCall(ctx context.Context, m *wire.Call, try func() core.Called, repeatable bool, answer any, whenBusy error) error {
 	onWait, isOfWorker := ctx.Value(workflow.WaitKey{}).(func(error))
 	repeatable = repeatable || isOfWorker
 	unknown := false
 	isChange := string(m.Method) != http.MethodGet && string(m.Method) != wire.MethodStream
-	for pause := callPauseMin; ; pause = min(2*pause, callPauseMax) {
-		outcome := c.callOnce(ctx, m)
+	for pause := callPauseMin; ; pause, try = min(2*pause, callPauseMax), c.startCall(ctx, m) {
+		outcome := try()
 		if outcome.Status == http.StatusOK {
 			return decodeAnswer(outcome.Body, answer)
 		}
@@ -130,10 +135,11 @@ func decodeAnswer(body []byte, answer any) error {
 	return nil
 }
 
-// callOnce sends a call and waits for its outcome.
-func (c *Client) callOnce(ctx context.Context, m *wire.Call) core.Called {
+// startCall sends a call after those that were started before it, and returns a
+// function that waits for its outcome.
+func (c *Client) startCall(ctx context.Context, m *wire.Call) func() core.Called {
 	if ctx.Err() != nil {
-		return core.Called{Err: core.Err{Reason: core.ReasonCanceled}}
+		return func() core.Called { return core.Called{Err: core.Err{Reason: core.ReasonCanceled}} }
 	}
 	outcome := make(chan core.Called, 1)
 	c.mu.Lock()
@@ -144,12 +150,14 @@ func (c *Client) callOnce(ctx context.Context, m *wire.Call) core.Called {
 	if !c.inbox.post(&core.Input{Kind: core.InputCall, Ref: ref, Call: m}) {
 		c.deliverCalled(core.Called{Ref: ref, Err: core.Err{Reason: core.ReasonClosed}})
 	}
-	select {
-	case o := <-outcome:
-		return o
-	case <-ctx.Done():
-		c.inbox.post(&core.Input{Kind: core.InputCancelCall, Ref: ref})
-		return <-outcome // the cancel, or the end of the loop, guarantees an outcome
+	return func() core.Called {
+		select {
+		case o := <-outcome:
+			return o
+		case <-ctx.Done():
+			c.inbox.post(&core.Input{Kind: core.InputCancelCall, Ref: ref})
+			return <-outcome // the cancel, or the end of the loop, guarantees an outcome
+		}
 	}
 }
 

@@ -20,22 +20,34 @@ import (
 
 // ChangeWorkflows sends workflow requests, such as saving a step, spawning
 // children or waiting, and returns an outcome for each. The requests are sent
-// concurrently, so they take one round trip and have no defined order. They are
-// retried until ctx ends.
+// in order and take one round trip. They are retried until ctx ends, and only
+// those with Hold keep their order then.
 func (x clientInternals) ChangeWorkflows(ctx context.Context, requests []workflow.Request[Message]) []workflow.Outcome {
 	outcomes := make([]workflow.Outcome, len(requests))
 	var calls sync.WaitGroup
+	var held []func()
 	for i := range requests {
-		calls.Go(func() {
-			o := &outcomes[i]
-			body, err := x.c.encodeWorkflow(ctx, &requests[i])
-			if err == nil {
-				err = x.c.repeatCall(ctx, &wire.Call{Method: []byte(wire.MethodWorkflow), Body: body}, true, o, nil)
-			} else if _, hasCode := CodeOf(err); !hasCode {
+		o := &outcomes[i]
+		body, err := x.c.encodeWorkflow(ctx, &requests[i])
+		if err != nil {
+			if _, hasCode := CodeOf(err); !hasCode {
 				err = &Error{Code: wire.CodeMalformedPayload, Message: err.Error()}
 			}
 			o.Err = err
-		})
+			continue
+		}
+		m := &wire.Call{Method: []byte(wire.MethodWorkflow), Body: body}
+		try := x.c.startCall(ctx, m)
+		finish := func() { o.Err = x.c.finishCall(ctx, m, try, true, o, nil) }
+		if requests[i].Hold {
+			held = append(held, finish)
+		} else {
+			calls.Go(finish)
+		}
+	}
+	// Retry these one at a time, because the order of waits decides a race.
+	for _, finish := range held {
+		finish()
 	}
 	calls.Wait()
 	return outcomes

@@ -82,6 +82,12 @@ type Step struct {
 	Order       uint32 `json:"order,omitempty"`
 	StartOrder  uint32 `json:"start_order,omitempty"`
 	CancelOrder uint32 `json:"cancel_order,omitempty"`
+	// Arrival sorts the events that can end the waits of one workflow, earliest
+	// first. For a set it stands for the end of its last child. For a wait that
+	// has no Order yet, it stands for the signal that the wait has consumed, or
+	// for its deadline once that has passed. It is set only in a page of steps,
+	// unless the request has the parameter "cut".
+	Arrival uint64 `json:"arrival,omitempty"`
 	// DurationMs is how long the last attempt of the step's function took.
 	DurationMs uint32 `json:"duration_ms,omitempty"`
 
@@ -211,6 +217,9 @@ type PendingSignal struct {
 	// Unasked says that the signal is meant for a question, but arrived before
 	// the question opened or after it closed. No wait will consume it.
 	Unasked bool `json:"unasked,omitempty"`
+	// Arrival is the signal's position among the events that Step.Arrival
+	// sorts.
+	Arrival uint64 `json:"arrival,omitempty"`
 }
 
 // ChildLiving is the state of a child that has not ended.

@@ -86,7 +86,7 @@ var handlers = map[*endpoint.Endpoint]handler{
 	endpoint.Save:         {serve: request.save, body: reflect.TypeFor[saveBody](), answer: reflect.TypeFor[saved]()},
 	endpoint.Spawn:        {serve: request.spawn, body: reflect.TypeFor[spawnBody](), answer: reflect.TypeFor[workflow.Outcome]()},
 	endpoint.Wait:         {serve: request.wait, body: reflect.TypeFor[waitBody](), answer: reflect.TypeFor[workflow.Outcome]()},
-	endpoint.Step:         {serve: request.step, body: reflect.TypeFor[stepBody](), answer: reflect.TypeFor[workflow.Outcome]()},
+	endpoint.Step:         {serve: request.step, body: reflect.TypeFor[stepsBody](), answer: reflect.TypeFor[stepsAnswer]()},
 	endpoint.JobQuestions: {serve: request.jobQuestions},
 	endpoint.JobStatus:    {serve: request.jobStatus},
 	endpoint.Restart:      {serve: request.restart, body: reflect.TypeFor[restartBody](), answer: reflect.TypeFor[workflow.Outcome]()},

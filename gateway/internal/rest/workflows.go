@@ -141,12 +141,15 @@ func (r request) wait() error {
 	if err := r.decodeUpTo(jsonBytesMax+wire.MaxStepFacts, &b); err != nil {
 		return err
 	}
-	return r.sendWait(&b, workflowRequest{})
+	var wait workflowRequest
+	if err := r.fillWait(&wait, &b); err != nil {
+		return err
+	}
+	return r.changeWorkflow(b.stepName, wait)
 }
 
-// sendWait validates b and copies its fields into wait. It then sends wait to
-// the broker, and responds with the outcome.
-func (r request) sendWait(b *waitBody, wait workflowRequest) (err error) {
+// fillWait validates b and copies its fields into wait.
+func (r request) fillWait(wait *workflowRequest, b *waitBody) (err error) {
 	waitAction, known := action.Find("wait", b.Kind)
 	switch {
 	case !known || b.Kind == "":
@@ -173,7 +176,7 @@ func (r request) sendWait(b *waitBody, wait workflowRequest) (err error) {
 			return service.Invalid("until must be a time such as 2030-01-31T12:00:00Z, not %.40q", b.Until)
 		}
 	}
-	return r.changeWorkflow(b.stepName, wait)
+	return nil
 }
 
 // stepBody has the fields of all actions in action.Table.
@@ -231,18 +234,54 @@ func (b *stepBody) check() error {
 	return nil
 }
 
+// stepsBody is the body of POST /step.
+type stepsBody struct {
+	stepBody
+	Further []stepBody `json:"further,omitempty" max:"255"`
+}
+
+// stepsAnswer is the response to a stepsBody.
+type stepsAnswer struct {
+	workflow.Outcome
+	Further []workflow.Outcome `json:"further,omitempty"`
+}
+
+// waitInOrder applies waits in the order of the list, without waiting for a
+// commit in between. If one fails, so does the request.
+func (r request) waitInOrder(waits []stepBody) error {
+	changes := make([]workflowRequest, len(waits))
+	for i := range waits {
+		b := &waits[i]
+		if len(waits) > 1 && (b.Action != "wait" || !b.Hold) {
+			return service.Invalid("further needs the action wait with hold, both beside it and in its items")
+		}
+		changes[i] = r.named(b.stepName, workflowRequest{
+			Steps: b.Sets, Signals: b.Signals, Hold: b.Hold, Check: b.Check, Offer: b.Offer, SetAside: b.SetAside, Question: b.Question,
+		})
+		if err := cmp.Or(b.check(), r.fillWait(&changes[i], &b.waitBody)); err != nil {
+			return err
+		}
+	}
+	outcomes, err := r.Caller.ChangeWorkflows(r.Context(), r.topic, changes...)
+	for _, o := range outcomes {
+		err = cmp.Or(err, o.Err)
+	}
+	if err != nil {
+		return err
+	}
+	return r.answer(stepsAnswer{outcomes[0], outcomes[1:]}, nil)
+}
+
 func (r request) step() error {
-	var b stepBody
+	var b stepsBody
 	if err := r.decodeUpTo(ackBytesMax, &b); err != nil {
 		return err
 	}
+	if b.Action == "wait" || len(b.Further) > 0 {
+		return r.waitInOrder(append([]stepBody{b.stepBody}, b.Further...))
+	}
 	if err := b.check(); err != nil {
 		return err
-	}
-	if b.Action == "wait" {
-		return r.sendWait(&b.waitBody, workflowRequest{
-			Steps: b.Sets, Signals: b.Signals, Hold: b.Hold, Check: b.Check, Offer: b.Offer, SetAside: b.SetAside, Question: b.Question,
-		})
 	}
 	named, _ := action.Find(b.Action, "")
 	return r.changeWorkflow(b.stepName, workflowRequest{
@@ -271,10 +310,15 @@ func awaitOfJob[T any](r request, e endpoint.Of[T], params ...string) error {
 	return r.answer(service.CallAndWait(r.Context(), r.Caller, e, endpoint.At(r.topic, r.item).With(params...), wait))
 }
 
-func (r request) changeWorkflow(step stepName, change workflowRequest) error {
+// named returns change with the fields that all changes of a step have.
+func (r request) named(step stepName, change workflowRequest) workflowRequest {
 	change.Receipt, change.Name, change.Checked, change.Facts = step.Receipt, step.Name, step.Checked, step.Facts
 	change.FinalFailures = r.workflowLevel() >= wire.LevelFinalFailures
-	outcomes, err := r.Caller.ChangeWorkflows(r.Context(), r.topic, change)
+	return change
+}
+
+func (r request) changeWorkflow(step stepName, change workflowRequest) error {
+	outcomes, err := r.Caller.ChangeWorkflows(r.Context(), r.topic, r.named(step, change))
 	if err != nil {
 		return err
 	}

@@ -130,6 +130,8 @@ type StepView struct {
 	HasEndTime bool
 	EndedAgo   op.LogMillis
 
+	Arrival uint64 // its position among the events that can end a wait, or 0: see api.Step.Arrival
+
 	Set SetView
 
 	Failures  int      // for a StepValue: its failed attempts
@@ -171,7 +173,7 @@ func (t *tables) Step(job op.Origin, index int) (StepView, bool) {
 	ref := stepRef{w.id, uint16(index)}
 	s, _ := t.steps.Get(ref.key())
 	view := StepView{Kind: s.kind, State: t.stateOf(ref, &s), Record: s.record, SetAside: s.has(stepSetAside), Forgotten: s.has(stepForgotten)}
-	view.Order, view.DurationMillis = s.order, s.durationMillis
+	view.Order, view.DurationMillis, view.Arrival = s.order, s.durationMillis, t.arrivalOf(&w, ref.step, &s)
 	view.Patched, view.Waived, view.Raised = s.has(stepPatched), s.has(stepWaived), s.isRaised()
 	view.Begun, view.Question, view.Unasked = s.hasOnlyBegun(), s.has(stepQuestion), s.has(stepUnasked)
 	if s.state >= StepDone {
@@ -207,6 +209,31 @@ func (t *tables) Step(job op.Origin, index int) (StepView, bool) {
 		}
 	}
 	return view, true
+}
+
+// arrivalRows is the number of rows whose arrivals differ within a millisecond.
+// It keeps an arrival below 2^53, so that JavaScript reads it exactly.
+const arrivalRows = 1 << 12
+
+// arrivalOf returns the position of the step at index among the events that can
+// end a wait, or 0 if it has none. Like a StepFirst, it sorts by time and then
+// by row. A wait that a run has seen ending needs none.
+func (t *tables) arrivalOf(w *workflow, index uint16, s *step) uint64 {
+	came := s.at
+	switch won, hasWinner := s.winner(); {
+	case s.kind == StepSignal:
+		came = s.cameAt()
+	case s.kind == StepSet && s.state != StepSpawning && t.hasSetEnded(w, index):
+		came = s.cameAt()
+	case s.kind != StepTime && !s.awaitsOthers(), s.order != 0:
+		return 0
+	case hasWinner:
+		winner, _ := t.steps.Get(stepRef{w.id, won}.key())
+		came, index = winner.cameAt(), won
+	case s.at > t.now():
+		return 0
+	}
+	return uint64(came)*arrivalRows + min(uint64(index)+1, arrivalRows-1)
 }
 
 // FindStep returns the number of the step that has a name. It finds no

@@ -235,22 +235,29 @@ func (x *workflowOp) earliest(among *rivals) (winner numberedStep, found bool) {
 		firstOffer++
 	}
 	for index, s := range x.t.stepsOf(&x.w) {
-		var came Time // stays 0 for anything from format version 6, which recorded no times
-		switch {
-		case among.hasSet(s) && x.t.hasSetEnded(&x.w, index):
-			came = s.childrenEndedAt()
-		case !among.hasSignal(s) || offerOf(index) < firstOffer:
+		hasCome := among.hasSet(s) && x.t.hasSetEnded(&x.w, index) || among.hasSignal(s) && offerOf(index) >= firstOffer
+		if !hasCome {
 			continue
-		case s.at != Forever:
-			came = s.at
 		}
 		// best begins as the deadline, and a rival that came exactly then still
 		// counts. Of two rivals with the same time, the earlier step wins.
-		if came < best || came == best && !found {
+		if came := s.cameAt(); came < best || came == best && !found {
 			winner, best, found = numberedStep{index, s}, came, true
 		}
 	}
 	return winner, found
+}
+
+// cameAt returns when the signal s arrived, or when the last child of the set s
+// ended. It is 0 for anything from format version 6, which recorded no times.
+func (s *step) cameAt() Time {
+	switch {
+	case s.kind == StepSet:
+		return s.childrenEndedAt()
+	case s.at == Forever:
+		return 0
+	}
+	return s.at
 }
 
 // listeners returns the open waits with stepChooses that news may end, except

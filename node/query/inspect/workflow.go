@@ -298,11 +298,14 @@ func (q *stepsWalk) add(s *State, job op.Origin, view *workflows.StepView) bool 
 	}
 	step.Name, step.Time, step.Signal, step.Facts = q.named.Name, q.named.Time, q.named.Signal, q.named.Facts
 	step.QuestionID = q.named.QuestionID
+	if q.Cut == 0 {
+		step.Arrival = view.Arrival
+	}
 	if view.Kind == workflows.StepSignal {
 		if !q.page.reserve(s, len(step.Name)) {
 			return false
 		}
-		q.answer.Signals = append(q.answer.Signals, api.PendingSignal{Name: step.Name, Time: step.Time, SetAside: view.SetAside, Unasked: view.Unasked})
+		q.answer.Signals = append(q.answer.Signals, api.PendingSignal{Name: step.Name, Time: step.Time, SetAside: view.SetAside, Unasked: view.Unasked, Arrival: step.Arrival})
 		return true
 	}
 
