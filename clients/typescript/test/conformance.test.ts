@@ -325,9 +325,10 @@ class World implements Surroundings {
           assert.ok(this.effects.includes(e.subject), `the effects are ${this.effects}`),
         );
       case "reach_queue":
-        return this.#workUntil(async () =>
-          assertFields({ ...(await this.#main.info()) }, { ...this.options(e.subject) }),
-        );
+        return this.#workUntil(async () => {
+          const queue = this.#fake ? this.#app.getQueue(this.#main.name) : this.#main;
+          assertFields({ ...(await queue.info()) }, { ...this.options(e.subject) });
+        });
       case "effect":
         return this.effects.push(e.subject);
       case "status": {

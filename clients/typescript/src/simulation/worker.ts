@@ -8,7 +8,7 @@ import type { Outcome } from "../worker/leases.js";
 import type { Attempt, Program } from "../worker/run.js";
 import { Runner, timedOut } from "../worker/runner.js";
 import { isInAnyStep } from "../workflows/steps.js";
-import type { Answer, Change, Store } from "../workflows/store.js";
+import { waitInTurn, type Answer, type Change, type Store } from "../workflows/store.js";
 import { allowUnhandled } from "../workflows/unawaited.js";
 import type { Clock, Timer } from "./clock.js";
 import type { ErrorPaths } from "./error-paths.js";
@@ -208,7 +208,7 @@ export class SimulatedWorker {
 
   #connect(store: Store): Store {
     const unlessCancelled = async (send: () => Promise<Answer>) => (this.isCancelled ? {} : send());
-    return {
+    const connected: Store = {
       steps: (...args) => store.steps(...args),
       children: (...args) => store.children(...args),
       hasParent: (job) => store.hasParent(job),
@@ -225,7 +225,9 @@ export class SimulatedWorker {
         if (change.action === "restart") return this.#record(verb, () => unlessCancelled(send));
         return this.#record("name" in change ? `${verb} ${change.name}` : verb, send);
       },
+      waitInOrder: (...args) => waitInTurn(connected, ...args),
     };
+    return connected;
   }
 
   /**

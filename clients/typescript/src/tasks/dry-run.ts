@@ -120,5 +120,6 @@ function readOnly(store: Store, first: StepsPage): Store {
     write: refuse,
     spawn: refuse,
     change: refuse,
+    waitInOrder: refuse,
   };
 }

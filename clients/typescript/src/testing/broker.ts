@@ -709,6 +709,7 @@ export class MemoryBroker {
     if (entry.isInHook) this.#order.unpark();
     delete entry.job.waitsFor;
     entry.reason = reason;
+    if (parent) this.current(parent.job).workflow?.noteDeadlines();
     entry.endedAt = ++this.#ticks;
     entry.workflow?.stream.onEnd(state);
   }

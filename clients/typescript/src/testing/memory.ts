@@ -11,6 +11,7 @@ import {
   requestItemsMax,
   stepsMax,
   valueBytesMax,
+  waitInTurn,
   type Notes,
   type Page,
   type Patch,
@@ -269,6 +270,7 @@ export class MemoryStore implements Store {
    */
   signal(name: string, json: string, id: string | undefined, via?: "answer" | "publish"): boolean {
     const [isAnswer, isJoined] = [via === "answer", via === "publish"];
+    this.noteDeadlines();
     if (id && this.#signals.some((signal) => signal.id === id && this.#isUnasked(signal))) {
       const message = "the signal with this id came while its question was not open";
       throw refusal(`${message}: answer with a new id`, "question_closed");
@@ -313,8 +315,8 @@ export class MemoryStore implements Store {
    * later.
    */
   noteDeadlines(): void {
-    for (const step of this.#steps.values())
-      if (this.#isDue(step)) step.dueAt ??= this.#test.tick();
+    const due = [...this.#steps.values()].filter((step) => !step.dueAt && this.#isDue(step));
+    for (const step of due.toSorted((a, b) => a.until! - b.until!)) step.dueAt = this.#test.tick();
   }
 
   /** Reports whether any of the waits that suspended the job is over. */
@@ -357,8 +359,11 @@ export class MemoryStore implements Store {
   }
 
   async steps(): Promise<StepsPage> {
+    this.noteDeadlines();
     return {
-      items: [...this.#steps.values()].map((step) => this.#show(step)),
+      items: [...this.#steps.values()].map((step) => {
+        return Object.assign(this.#show(step), { arrival: this.#arrivalOf(step) });
+      }),
       status: [...this.#statuses].map(([key, { version, json, time }]) => ({
         key,
         time,
@@ -371,6 +376,7 @@ export class MemoryStore implements Store {
         name: signal.name,
         set_aside: signal.isSetAside,
         unasked: this.#isUnasked(signal),
+        arrival: signal.sentAt,
       })),
       has_forgotten: this.#hasForgotten,
       restarts: this.restarts,
@@ -468,6 +474,10 @@ export class MemoryStore implements Store {
         this.#restartsForSignals = true;
         return {};
     }
+  }
+
+  waitInOrder(receipt: string, waits: Wait[]): Promise<Answer[]> {
+    return waitInTurn(this, receipt, waits);
   }
 
   /**
@@ -693,6 +703,12 @@ export class MemoryStore implements Store {
       last = Math.max(last, hasEnded(child) ? child.endedAt : Infinity);
     }
     return last;
+  }
+
+  #arrivalOf(step: Kept): number | undefined {
+    if (!step.jobs) return step.order ? undefined : (step.taken?.sentAt ?? step.dueAt);
+    const end = step.state === "spawning" ? Infinity : this.#endOf(step);
+    return end < Infinity ? end || 1 : undefined;
   }
 
   #outcomes({ told, jobs = [] }: Kept): WireChild[] {

@@ -92,6 +92,10 @@ export class Failures {
     return Math.max(...[...this.#told.values()].slice(0, count).map(({ order = 0 }) => order));
   }
 
+  hasTold(name: string): boolean {
+    return this.#told.keys().some(({ step }) => step === name);
+  }
+
   isTold(error: unknown): boolean {
     return this.#told.has(error as StepFailed);
   }

@@ -38,6 +38,12 @@ export interface Step {
   order?: number;
   start_order?: number;
   cancel_order?: number;
+  /**
+   * Sorts the events that can end a workflow's waits, earliest first. It stands for the end of a
+   * set's last child, the signal that a wait has consumed, or a deadline that has passed. Only a
+   * page of saved steps includes it.
+   */
+  arrival?: number;
   duration_ms?: number;
   error?: StepError;
   failures?: number;
@@ -312,6 +318,8 @@ export interface PendingSignal {
    * Whether the signal arrived while its question was not open, so that no wait will consume it.
    */
   unasked?: boolean;
+  /** See `Step.arrival`. */
+  arrival?: number;
 }
 
 export interface StepsPage extends Page<Step> {
@@ -381,6 +389,15 @@ export interface Store {
    * Applies a change to the workflow. `log` is the run's log, for a change that may end the run.
    */
   change(receipt: string, change: Change & Notes, log?: string): Promise<Answer>;
+  /** Applies waits that have `hold`, in the given order. */
+  waitInOrder(receipt: string, waits: Wait[]): Promise<Answer[]>;
+}
+
+/** Implements `waitInOrder` for a store without round trips. */
+export async function waitInTurn(store: Store, receipt: string, waits: Wait[]): Promise<Answer[]> {
+  const answers: Answer[] = [];
+  for (const wait of waits) answers.push(await store.change(receipt, { action: "wait", ...wait }));
+  return answers;
 }
 
 interface Save {
@@ -649,6 +666,20 @@ export class BrokerStore implements Store {
         log,
       }),
     });
+  }
+
+  async waitInOrder(receipt: string, waits: Wait[]): Promise<Answer[]> {
+    const [first, ...further] = waits.map((wait) => {
+      return { receipt, checked, action: "wait", ...wait, linger: undefined };
+    });
+    // The header also makes the broker include the result of an only child.
+    const linger = waits.find((wait) => wait.linger)?.linger;
+    const answer = await this.#call<Answer & { further?: Answer[] }>("POST", "/step", {
+      expect: "step",
+      headers: linger ? { "mortarmq-linger": linger } : undefined,
+      body: toJSON({ ...first, further: further.length > 0 ? further : undefined }),
+    });
+    return [answer, ...(answer.further ?? [])];
   }
 
   #read<T>(job: string, tail: string, call: Request): Promise<T> {

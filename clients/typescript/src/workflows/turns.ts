@@ -72,6 +72,11 @@ export class Turns {
     this.#start = start;
   }
 
+  /** The number of calls in flight. */
+  get calls(): number {
+    return this.#calls;
+  }
+
   /** Whether at most one call is in flight at this moment. */
   get isAlone(): boolean {
     return this.#calls <= 1;

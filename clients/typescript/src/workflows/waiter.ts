@@ -5,6 +5,7 @@ import { findTracer } from "../common/tracing.js";
 import type { Branches } from "./branches.js";
 import { spendingOf } from "./costs.js";
 import type { Failures } from "./failures.js";
+import { Line, type Position } from "./line.js";
 import type { Replay } from "./replay.js";
 import { Interrupted, type Session } from "./session.js";
 import {
@@ -63,16 +64,15 @@ export class Waiter {
   /** The names of the metered steps that are waiting for their job's budget. */
   readonly #metered = new Set<string>();
   #isSuspending = false;
-  /**
-   * The latest request that asks the broker to assign a completion sequence number to a finished
-   * wait.
-   */
-  #ordering: Promise<Answer> | undefined;
+  readonly #line: Line;
+  /** Whether the line has once waited in vain for the handler to act on a failure. */
+  #hasLingered = false;
 
   constructor(session: Session, failures: Failures, replay: Replay) {
     this.#replay = replay;
     this.#session = session;
     this.#failures = failures;
+    this.#line = new Line(session, failures);
   }
 
   /**
@@ -84,20 +84,41 @@ export class Waiter {
     const call: Call = { name: wait.name, call: wait.kind === "set" ? "result" : "wait" };
     const turn = this.#replay.request(call);
     if (before && isFinal(before)) {
-      if (turn) await turn;
-      if (this.#replay.needsOrder(call)) await this.#takeOrder(wait);
+      if (this.#replay.needsOrder(call)) await this.#takeOrder(this.#line.join(saved, wait), turn);
+      else if (turn) await turn;
       return before;
     }
+    const position = this.#line.join(saved, wait);
+    let step: Step | undefined;
     this.#open.set(wait.name, this.#failures.told);
     try {
       if (turn) await turn;
-      const step = await this.#untilOver(saved, wait, plan);
+      step = await this.#untilOver(position, plan);
       this.#session.endedWaits++;
       if (before?.state !== "failed") this.#trace({ time: before?.time, ...step });
       return step;
     } finally {
       this.#open.delete(wait.name);
+      if (step?.state === "failed" && position.isSent) void this.#leaveOnceHandled(position);
+      else this.#line.leave(position);
     }
+  }
+
+  /**
+   * Blocks the waits that became ready after children had failed, until the handler has acted on
+   * that failure. Their requests save the failure as caught, which the handler may not intend.
+   */
+  async #leaveOnceHandled(position: Position): Promise<void> {
+    const session = this.#session;
+    const { calls } = session;
+    while (!session.isOver && !session.end) {
+      if (this.#failures.hasTold(position.wait.name)) {
+        this.#hasLingered ||= performance.now() - session.lastCallEnded >= lingerMillis;
+        if (this.#hasLingered || session.calls > calls) break;
+      }
+      await sleep(20);
+    }
+    this.#line.leave(position);
   }
 
   /**
@@ -123,24 +144,24 @@ export class Waiter {
 
   /**
    * Asks the broker to assign an `order` (completion sequence number) to a wait that has ended
-   * without one. The requests are sent one at a time, so that the waits are numbered in the
-   * sequence in which they ended.
+   * without one.
    */
-  #takeOrder(wait: Wait): Promise<unknown> {
-    const session = this.#session;
-    const earlier = this.#ordering;
-    const send = async () => {
-      await earlier;
-      await this.#failures.save();
-      return session.change({ action: "wait", ...wait, hold: true });
-    };
-    return session.work(() => {
-      this.#ordering = send();
-      return session.inOrder(this.#ordering);
-    });
+  async #takeOrder(position: Position, turn: Promise<void> | undefined): Promise<void> {
+    try {
+      if (turn) await turn;
+      await this.#send(position, { ...position.wait, hold: true }, false, () => undefined);
+    } finally {
+      this.#line.leave(position);
+    }
   }
 
-  async #untilOver(saved: Saved, wait: Wait, plan: WaitPlan): Promise<Step> {
+  /** Reports whether other waits are in line. A call that runs during a replay ignores them. */
+  #mustLineUp(position: Position): boolean {
+    return this.#line.hasOthersThan(position) && !this.#replay.isGated;
+  }
+
+  async #untilOver(position: Position, plan: WaitPlan): Promise<Step> {
+    const { saved, wait } = position;
     const { check } = plan;
     const session = this.#session;
     const isForSignals = wait.kind === "signal" || wait.kind === "first";
@@ -149,7 +170,7 @@ export class Waiter {
     const wantsOffers = isForSignals && Boolean(check ?? findTracer());
     const isNew = !saved.steps.has(wait.name);
     const mustAsk = isNew || plan.isChanged || (isForSignals && saved.signals.length > 0);
-    let mayPark = wait.kind === "set" || !mustAsk;
+    let mayPark = (wait.kind === "set" || !mustAsk) && position.arrival === Infinity;
     let reply: Reply = {};
     if (isNew && plan.prepare) await session.track(plan.prepare());
     let announce = isNew ? plan.announce : undefined;
@@ -165,29 +186,46 @@ export class Waiter {
       // With `hold`, the broker records the wait but does not suspend the job. That is needed while
       // the wait must be announced, or other branches may still have something to do.
       const hasBranches = Math.max(this.#open.size, session.host?.branches.count ?? 0) > 1;
-      const hold =
-        announce !== undefined || hasBranches || session.isBusy || this.#mayBeAbandoned();
+      const hasOthers = hasBranches || session.isBusy || this.#mustLineUp(position);
+      const hold = announce !== undefined || hasOthers || this.#mayBeAbandoned();
       if (hold && mayPark) await this.#park(wait.name);
       const options = { hold: hold || undefined, check: wantsOffers || undefined };
-      const step = await this.#send({ ...wait, ...reply, ...options }, isNew, factsOnce);
+      const step = await this.#send(position, { ...wait, ...reply, ...options }, isNew, factsOnce);
       if (step.state !== "waiting") return step;
       if (announce) await announce();
       announce = undefined;
       mayPark = !step.offer;
+      if (mayPark) this.#line.leave(position);
       reply = step.offer ? await session.track(this.#judge(step, check)) : {};
+      if (reply.set_aside) this.#line.moveOn(position);
     }
   }
 
-  async #send(wait: Wait, isNew: boolean, facts: () => Facts | undefined): Promise<Step> {
+  async #send(
+    position: Position,
+    wait: Wait,
+    isNew: boolean,
+    facts: () => Facts | undefined,
+  ): Promise<Step> {
     const session = this.#session;
     const change = { action: "wait" as const, ...wait };
     const saveFailures = async () => {
       await this.#failures.save();
       change.facts = facts();
     };
-    const { step } = await (wait.hold
-      ? session.work(() => session.inOrder(saveFailures().then(() => session.change(change))))
-      : session.suspend(change, `the job waits for "${wait.name}"`, saveFailures));
+    // A request that only gets a signal offered cannot end its wait, so it needs no turn.
+    const getsOffer = wait.check && position.signal && (!wait.offer || wait.set_aside);
+    let answer: Promise<Answer>;
+    if (!wait.hold) {
+      answer = session.suspend(change, `the job waits for "${wait.name}"`, saveFailures);
+    } else if (this.#mustLineUp(position) && !getsOffer) {
+      answer = this.#line.send(position, () => ({ ...wait, facts: facts() }));
+    } else {
+      answer = session.work(() =>
+        session.inOrder(saveFailures().then(() => session.change(change))),
+      );
+    }
+    const { step } = await answer;
     if (isNew) session.onNewStep();
     return step!;
   }
@@ -255,12 +293,15 @@ export class Waiter {
     const session = this.#session;
     const mayGoOn = () =>
       !session.isOver && !session.end && performance.now() - session.lastCallEnded < lingerMillis;
+    // The waits in line are not parked, so they would not wake the job.
+    const hasReady = () =>
+      !session.isOver && !session.end && !this.#line.isEmpty && !this.#replay.isGated;
     // A branch that is in no wait would stall until the wake, which may depend on that branch.
     const isBusy = ({ count }: Branches) =>
       !session.isOver && !session.end && this.#open.size > 0 && count > this.#open.size;
     do {
       await session.untilIdle();
-      while (this.#mayBeAbandoned() && mayGoOn()) {
+      while ((this.#mayBeAbandoned() && mayGoOn()) || hasReady()) {
         await sleep(20);
         await session.untilIdle();
       }

@@ -265,7 +265,8 @@ class FakeBroker(Backend, Clock):
             case "POST", "jobs", id, "retry":
                 return self._retry(self._find(queue, id).current(), query)
             case "GET", "jobs", id, "steps":
-                return self._find(queue, id).workflow.page()
+                job = self._find(queue, id)
+                return job.workflow.page(self.clock_of(job).skipped)
             case "GET", "jobs", id, "status":
                 job, key = self._find(queue, id).current(), query["key"]
                 value = job.status.get(key)
@@ -451,6 +452,7 @@ class FakeBroker(Backend, Clock):
             problem = f"it has {size} bytes, and may have {VALUE_BYTES_MAX}"
             cure = "a broker refuses it, so keep its value elsewhere and send the address"
             self._strictness(job.task).refuse(place, problem, cure, error=InvalidError)
+        job.workflow.close_overdue_waits(self.clock_of(job).skipped)
         is_new = job.workflow.signal(body)
         job.on_signal()
         return {"job": job.id, "deduplicated": not is_new}
@@ -480,7 +482,7 @@ class FakeBroker(Backend, Clock):
         self._check_max_started(parent, queue)
         child = self._new_job(queue, line)
         child.may_have_hooks = parent.may_have_hooks
-        child.parent, child.clock = parent, parent.clock
+        child.parent, child.clock = parent, self.clock_of(parent)
         child.workflow.depth = parent.workflow.depth + 1
         if spawn.get("stream"):
             index = len(parent.workflow.children[name])

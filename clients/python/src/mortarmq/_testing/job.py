@@ -201,7 +201,7 @@ class FakeJob(RecordedJob):
         self.may_have_hooks = True
         self.hooks: list[FakeJob] = []
         #: In an eager app, the virtual clock of the publish that created this job. The job's
-        #: children and hooks share it.
+        #: children and hooks share it. Otherwise a child has the test's clock.
         self.clock = Clock()
         #: The jobs that must end before this job may start.
         self.behind: list[FakeJob] = []
@@ -407,6 +407,7 @@ class FakeJob(RecordedJob):
         self.workflow = self._steps = dead.workflow
         self._workflow_id, self._is_workflow = workflow_id, is_workflow
         self.parent, self.may_have_hooks = dead.parent, dead.may_have_hooks
+        self.clock = dead.clock
         if isinstance(self.parent, FakeJob):
             for children in self.parent.workflow.children.values():
                 children[:] = [self if child is dead else child for child in children]
@@ -429,6 +430,8 @@ class FakeJob(RecordedJob):
 
     def _end(self, state: StateOrSuspended, reason: str = "") -> None:
         self.state, self._reason, self.held = state, reason, False
+        if isinstance(self.parent, FakeJob):
+            self.parent.workflow.close_overdue_waits(self.clock.skipped)
         self.ended_at = self.ended_at or next(moments)
         self._steps.stream.on_end(state)
         option = {"dead": "on_dead", "cancelled": "on_cancel"}.get(state)

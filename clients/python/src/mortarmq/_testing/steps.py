@@ -139,16 +139,31 @@ class RecordedSteps[C: _Child]:
         self.stream.keep_step(item["name"])
         return self._end_call(step)
 
-    def page(self) -> JSON:
-        steps = [step.copy() for step in self.steps.values()]
+    def page(self, now: float) -> JSON:
+        self.close_overdue_waits(now)
+        steps = [step | self._arrival(step) for step in self.steps.values()]
         page = {"items": steps, "status": list(self.status.values()), "restarts": self.restarts}
         page["signals"] = [
-            {"name": signal["signal"], "unasked": self._is_unasked(signal)}
+            {"name": signal["signal"], "unasked": self._is_unasked(signal), "arrival": signal["at"]}
             for signal in self.signals
         ]
         page["has_forgotten"] = self._has_forgotten
         patches = list(self._patches.values())
         return page | {"place": {"calls": self._place}, "patches": patches, "holds": self.holds}
+
+    def _arrival(self, step: JSON) -> JSON:
+        """Return the fields with which a page of steps says when a wait became ready."""
+        if step["kind"] != "set":
+            arrival = step["offer"] if "taken" in step else step.get("closed_at")
+            return {"arrival": arrival} if arrival and "order" not in step else {}
+        children = self.children[step["name"]]
+        if step["state"] == "spawning" or not self._is_due(step, 0):
+            return {}
+        counts = self.count_children([step]) if _is_open(step) else step["children"]
+        return {
+            "arrival": max((child.ended_at for child in children), default=1),
+            "children": counts,
+        }
 
     def change(self, body: JSON, now: float, attempts: int) -> JSON:
         """Serve a request to /step. `attempts` is the job's limit, which is a step's default."""
@@ -341,6 +356,8 @@ class RecordedSteps[C: _Child]:
         # number.
         if step["state"] == "done" and "order" not in step:
             return self._end_call(step)
+        if step["state"] in ("done", "timed_out"):  # the request is a repeat
+            return {"step": step, "order": step["order"]}
         # The wait ignores signals whose arrival number is at most `after`.
         step["after"] = body.get("offer", 1) - (not body.get("set_aside"))
         if not self._is_due(step, now):
@@ -395,14 +412,10 @@ class RecordedSteps[C: _Child]:
         return {"spawned": len(children), "done": done, "failed": ended - done}
 
     def close_overdue_waits(self, now: float) -> None:
-        """Stop each overdue `first`, question or validating wait from accepting later signals.
-
-        Only a plain signal wait accepts a signal that arrives between its deadline and the job's
-        next run.
-        """
-        for step in self.steps.values():
-            if step.get("chooses") and step.get("due", math.inf) <= now:
-                step.setdefault("closed_at", next(moments))
+        """Record which deadlines have passed, so that they win over later signals and children."""
+        due = [s for s in self.steps.values() if s.get("due", math.inf) <= now and _is_open(s)]
+        for step in sorted(due, key=lambda step: step["due"]):
+            step.setdefault("closed_at", next(moments))
 
     def is_due(self, now: float) -> bool:
         return any(self._is_due(step, now) for step in self.waiting)

@@ -167,21 +167,27 @@ class Run:
         the order that the broker has recorded, as in a replay.
         """
         branch = self.branch()
-        # Until the response arrives, queue the branch ahead of every sequence number that its call
-        # could get, so that no call that ends later overtakes it.
-        self.turns.enter(branch, Tier.LIVE, self.last_order + 0.5)
+        self.expect_order(branch)
         order = 0
         try:
             answer = await request
             order = answer.get("order", 0)
         finally:
-            self.last_order = max(self.last_order, order)
-            self.orders[branch] = order
-            if order and self.branches.are_many:
-                self.turns.enter(branch, Tier.LIVE, order)
-            else:
-                self.turns.leave(branch)
+            self.note_order(branch, order)
         return answer
+
+    def expect_order(self, branch: object) -> None:
+        """Queue `branch` ahead of every sequence number that its pending request could get."""
+        self.turns.enter(branch, Tier.LIVE, self.last_order + 0.5)
+
+    def note_order(self, branch: object, order: int) -> None:
+        """Queue `branch` by the sequence number in its response, which is 0 if there is none."""
+        self.last_order = max(self.last_order, order)
+        self.orders[branch] = order
+        if order and self.branches.are_many:
+            self.turns.enter(branch, Tier.LIVE, order)
+        else:
+            self.turns.leave(branch)
 
     async def io[T](self, call: Coroutine[Any, Any, T]) -> T:
         if self.job.is_simulated:

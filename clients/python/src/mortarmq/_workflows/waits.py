@@ -10,9 +10,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import hashlib
+import math
 import time
 from collections.abc import Awaitable, Callable
 from datetime import UTC, datetime, timedelta
+from functools import cache, partial
 
 from .._clock import monotonic
 from .._durations import Duration, duration, seconds
@@ -22,8 +24,10 @@ from .._values import JSON, read_time
 from .branches import BRANCH_SECONDS
 from .failures import Failures
 from .leftovers import OpenCall
+from .line import Line, Position
 from .logger import JobLogger
 from .run import Run, counted
+from .sequencer import Sequencer
 from .turns import Bell
 
 _WAIT_DAYS_MAX = 400
@@ -83,37 +87,45 @@ class OpenWaits:
     """Sends the waits of a run, and decides when its job is suspended."""
 
     def __init__(
-        self, run: Run, failures: Failures, prepare: Callable[[], Awaitable[None]]
+        self,
+        run: Run,
+        failures: Failures,
+        replay: Sequencer,
+        prepare: Callable[[], Awaitable[None]],
     ) -> None:
         self._run = run
         self._failures = failures
+        self._replay = replay
+        self.line = Line(run, failures, prepare)
         self._parked: dict[Bell, str] = {}  # blocked waits; the oldest sends the suspension
         self._prepare = prepare
         #: Maps the name of a new wait to a function that returns the metadata to store with it.
         self.new_facts: dict[str, Callable[[], JSON]] = {}
 
-    async def wait(self, fields: JSON, saved: JSON, load: LoadSignal | None = None) -> JSON:
-        """Wait until the wait in `fields` has ended, and return its step.
+    async def wait(self, position: Position, saved: JSON, load: LoadSignal | None = None) -> JSON:
+        """Wait until the wait at `position` has ended, and return its step.
 
         With `load`, set aside the signals that fail validation.
         """
         run = self._run
         if saved.get("state") in _FINAL:
             return saved
-        step = await self._wait_with_others(fields, bool(saved), load)
-        if not saved and fields["kind"] != "set":
+        step = await self._wait_with_others(position, bool(saved), load)
+        if not saved and position.fields["kind"] != "set":
             run.reset_failures()
         _emit_span(step)
         return step
 
-    async def hold(self, fields: JSON, load: LoadSignal | None = None) -> JSON:
+    async def hold(self, position: Position, load: LoadSignal | None = None) -> JSON:
         """Send a wait without suspending the job, and return its step.
 
         If the wait has already ended, this request makes the broker give it a sequence number,
         which orders it among the workflow's other ended calls.
         """
-        with await self._run.work():
-            return await self._send(fields | {"hold": True}, load)
+        step = await self._send(position, {"hold": True}, load)
+        if step["state"] == "waiting":
+            self.line.leave(position)
+        return step
 
     async def wait_for_budget(self, step: str, call: OpenCall) -> None:
         """Return once the rate limits of the job's key and queue are no longer overdrawn."""
@@ -140,20 +152,21 @@ class OpenWaits:
         return run.suspending()
 
     async def _wait_with_others(
-        self, fields: JSON, is_recorded: bool, load: LoadSignal | None
+        self, position: Position, is_recorded: bool, load: LoadSignal | None
     ) -> JSON:
-        run = self._run
+        run, fields = self._run, position.fields
         if await run.stays(lambda: len(run.calls) == 1 and not self._has_busy_branch()):
             # This is the only call, so its own request can suspend the job.
             run.job.raise_if_cancelled()
             with run.suspending():
-                return await self._send(fields, load)
+                return await self._send(position, {}, load)
         # A wait for children or an already recorded timer needs no request before it is parked. A
         # signal wait always sends one, because each run is offered the signals that were set aside.
-        if fields["kind"] == "set" or (fields["kind"] == "wait" and is_recorded):
+        needs_request = fields["kind"] != "set" and not (fields["kind"] == "wait" and is_recorded)
+        if not needs_request and position.arrival == math.inf:
             await self._park(fields["name"])
         while True:
-            step = await self.hold(fields, load)
+            step = await self.hold(position, load)
             if step["state"] != "waiting":
                 return step
             await self._park(fields["name"])
@@ -221,21 +234,35 @@ class OpenWaits:
                     self._unpark(call)
                     call.ring()
 
-    async def _send(self, fields: JSON, load: LoadSignal | None) -> JSON:
-        await self._prepare()
-        path = "/wait"
+    async def _send(self, position: Position, options: JSON, load: LoadSignal | None) -> JSON:
+        path, fields = "/wait", position.fields | options
         if load or "hold" in fields or fields["kind"] == "first":
             path, fields = "/step", fields | {"action": "wait", "check": bool(load)}
-        new_facts = self.new_facts.pop(fields["name"], None)
-        verdict = self._run.job.notes.attach(new_facts()) if new_facts else {}
         while True:
-            step: JSON = (await self._run.in_order(self._run.post(path, fields | verdict)))["step"]
+            step: JSON = (await self._request(position, path, fields))["step"]
             if not (load and step["state"] == "waiting" and step.get("offer")):
                 return step
-            verdict = {"offer": step["offer"]}
+            fields = fields | {"offer": step["offer"], "set_aside": False}
             try:
                 load(step)
             except Exception as error:  # a validator may raise anything
                 job = self._run.job
                 JobLogger(job).warning("a signal for job %s is set aside: %s", job.id, error)
-                verdict["set_aside"] = True
+                fields["set_aside"] = True
+                self.line.move_on(position)
+
+    async def _request(self, position: Position, path: str, fields: JSON) -> JSON:
+        run, is_held = self._run, "hold" in fields
+        # A request that only gets a signal offered cannot end its wait, so it needs no turn. A call
+        # that runs during a replay cannot wait for the others, which the replay may be blocking.
+        gets_offer = fields.get("check") and position.has_signal and fields.get("set_aside", True)
+        may_line_up = is_held and not (gets_offer or self._replay.owes_calls)
+        if may_line_up and not await run.stays(partial(self.line.is_alone, position)):
+            return await self.line.send(position, cache(partial(self._with_facts, fields)))
+        with await run.work() if is_held else contextlib.nullcontext():
+            await self._prepare()
+            return await run.in_order(run.post(path, self._with_facts(fields)))
+
+    def _with_facts(self, fields: JSON) -> JSON:
+        new_facts = self.new_facts.pop(fields["name"], None)
+        return fields | self._run.job.notes.attach(new_facts()) if new_facts else fields

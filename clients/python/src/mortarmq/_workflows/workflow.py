@@ -151,7 +151,7 @@ class Workflow(Run):
             self._open_statuses()
 
     def _open_waits(self) -> OpenWaits:
-        waits = self._waits or OpenWaits(self, self.failures, self._save_decisions)
+        waits = self._waits or OpenWaits(self, self.failures, self.replay, self._save_decisions)
         return cast(OpenWaits, vars(self).setdefault("_waits", waits))  # threads may race
 
     def _open_statuses(self) -> Statuses:
@@ -600,21 +600,26 @@ class Workflow(Run):
             self._check_signal(call.name, fields["signal"])
         self.chunks.on_wait(call)
         self._leftovers.open[self.branch()].is_wait = True
-        saved, waits = await self._arrive(call, fields["kind"]), self._open_waits()
-        if not saved and call.kind == "wait":
-            waits.new_facts[call.name] = lambda: (facts or {}) | self.replay.facts_of(call)
-        if self.replay.needs_order(call) and not self.job.is_trial:
-            # The wait has ended, but the broker gives it a sequence number among the ended calls
-            # only when a run asks for the wait.
-            await waits.hold(fields)
-        if not saved or saved["state"] == "waiting":
-            await self.chunks.wait_for_writer()
-        if facts and "subject" in facts and not saved:
-            # Record the wait before showing the question, so that no answer can come too early.
-            saved = await waits.hold(fields, load)
-            self.reset_failures()
-            await self._questions.open(call.name, facts["subject"])
-        step = await waits.wait(fields, saved, load)
+        saved, waits = self._find(call.name, fields["kind"]), self._open_waits()
+        needs_order = self.replay.needs_order(call) and not self.job.is_trial
+        with waits.line.join(
+            fields, needs_order or call not in self.replay.place.ended
+        ) as position:
+            await self._arrive(call)
+            if not saved and call.kind == "wait":
+                waits.new_facts[call.name] = lambda: (facts or {}) | self.replay.facts_of(call)
+            if needs_order:
+                # The wait has ended, but the broker gives it a sequence number among the ended
+                # calls only when a run asks for the wait.
+                await waits.hold(position)
+            if not saved or saved["state"] == "waiting":
+                await self.chunks.wait_for_writer()
+            if facts and "subject" in facts and not saved:
+                # Record the wait before showing the question, so that no answer can come too early.
+                saved = await waits.hold(position, load)
+                self.reset_failures()
+                await self._questions.open(call.name, facts["subject"])
+            step = await waits.wait(position, saved, load)
         if call.kind == "result":
             self._note_moment(call)
         return step
