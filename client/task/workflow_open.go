@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/mortarmq/mortarmq/client/task/internal/replay"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // functionKey marks the context of the task's function. The context of
@@ -58,6 +59,23 @@ func (r *run) closeCall(open *openCall) {
 	r.open = slices.DeleteFunc(r.open, func(other *openCall) bool { return other == open })
 	r.hasBranchReturned = r.hasBranchReturned || open.stamp.Parallel && !r.hasReturned.Load()
 	r.idle.Broadcast()
+}
+
+// awaitRivalWait lets other goroutines make their calls before a goroutine
+// records the wait c, and returns the error if one overlaps it. Otherwise a
+// select between two waits would suspend the job for only one of them.
+func (r *run) awaitRivalWait(c *call) error {
+	if !c.facts.Parallel {
+		return nil
+	}
+	// A workflow that has already waited in a goroutine must still finish.
+	for _, saved := range r.facts.byStep {
+		if saved.step.Kind != api.StepValue && r.facts.of(saved.step.Name).Parallel {
+			return nil
+		}
+	}
+	time.Sleep(raceMin)
+	return r.endWith(nil)
 }
 
 // finishCalls is called after the task's function has succeeded. It waits for

@@ -94,3 +94,35 @@ func TestSlowWriterBesideWait(t *testing.T) {
 		}), "dead: mortarmq: a replay could repeat or omit a chunk")
 	})
 }
+
+// Goal: a select between two waits fails before it records one of them, since
+// only that one would wake the job. A single wait may run in a goroutine.
+func TestWaitsInSelect(t *testing.T) {
+	racing := func(signals ...string) release {
+		return func(ctx context.Context) (string, error) {
+			won, failed := make(chan string, len(signals)), make(chan error, len(signals))
+			for i, name := range signals {
+				time.AfterFunc(time.Duration(i)*time.Millisecond, func() {
+					if _, _, err := task.WaitForSignal[any](ctx, name, task.SignalOptions{}); err != nil {
+						failed <- err
+						return
+					}
+					won <- name
+				})
+			}
+			select {
+			case name := <-won:
+				return name, nil
+			case err := <-failed:
+				return "", err
+			}
+		}
+	}
+	deploying(t, func(d *deployment) {
+		wantText(t, d.run(racing("approve", "reject")), `dead: mortarmq: "reject" overlaps another call of this workflow, which only steps may do: use Start and First`)
+	})
+	deploying(t, func(d *deployment) {
+		d.run(racing("go"))
+		wantText(t, d.run(racing("go")), `done: "go"`)
+	})
+}

@@ -451,7 +451,7 @@ func (r *run) goOn(ctx context.Context, c *call, saved *api.Step, take func(*api
 		return nil, r.guard(ctx, notRun(c))
 	}
 	if !c.neverWaits {
-		if err := r.awaitSeries(); err != nil {
+		if err := cmp.Or(r.awaitSeries(), r.awaitRivalWait(c)); err != nil {
 			return nil, err
 		}
 	}
