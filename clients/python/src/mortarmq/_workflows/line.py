@@ -14,7 +14,6 @@ from dataclasses import dataclass
 from .._clock import monotonic
 from .._values import JSON, to_json
 from .branches import BRANCH_SECONDS
-from .failures import Failures
 from .run import Run
 from .turns import Bell
 
@@ -40,17 +39,16 @@ class Position:
     build: Callable[[], JSON] | None = None
     answer: JSON | None = None
     answered_at: float = 0
+    #: For a failure: whether its call has raised it, or has been cancelled.
+    is_over: bool = False
     bell: Bell | None = None
 
 
 class Line:
     """The waits of a run that are ready, and those that must not overtake them."""
 
-    def __init__(
-        self, run: Run, failures: Failures, prepare: Callable[[], Awaitable[None]]
-    ) -> None:
+    def __init__(self, run: Run, prepare: Callable[[], Awaitable[None]]) -> None:
         self._run = run
-        self._failures = failures
         self._prepare = prepare
         self._positions: dict[Position, None] = {}
         #: Maps the index of a saved signal to the wait that has consumed it, or is about to.
@@ -108,6 +106,10 @@ class Line:
         if self._positions.pop(position, True) is None:
             self._wake_one()
 
+    def on_call_end(self, branch: object) -> None:
+        if (failure := self._failure) and failure.branch == branch:
+            failure.is_over = True
+
     async def send(self, position: Position, build: Callable[[], JSON]) -> JSON:
         """Send the request that `build` returns, after those of the waits that were ready earlier.
 
@@ -153,7 +155,7 @@ class Line:
         run, failure = self._run, self._failure
         if not failure:
             return False
-        if failure.fields["name"] not in self._failures.told:
+        if not failure.is_over:
             return True
         is_recent = monotonic() < failure.answered_at + BRANCH_SECONDS
         return is_recent and (not run.has_handler or run.branches.any_task_is_busy())

@@ -96,7 +96,7 @@ class OpenWaits:
         self._run = run
         self._failures = failures
         self._replay = replay
-        self.line = Line(run, failures, prepare)
+        self.line = Line(run, prepare)
         self._parked: dict[Bell, str] = {}  # blocked waits; the oldest sends the suspension
         self._prepare = prepare
         #: Maps the name of a new wait to a function that returns the metadata to store with it.

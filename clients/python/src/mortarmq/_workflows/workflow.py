@@ -373,6 +373,7 @@ class Workflow(Run):
             self.turns.leave(branch)
             self._unfinished.remove(label)
             if self._waits:
+                self._waits.line.on_call_end(branch)
                 self._waits.wake_oldest()
             if moves_place:
                 self.chunks.end_call(branch)
