@@ -119,7 +119,8 @@ func TestWaitsInSelect(t *testing.T) {
 		}
 	}
 	deploying(t, func(d *deployment) {
-		wantText(t, d.run(racing("approve", "reject")), `dead: mortarmq: "reject" overlaps another call of this workflow, which only steps may do: use Start and First`)
+		wantText(t, d.run(racing("approve", "reject")),
+			`dead: mortarmq: "reject" overlaps another call of this workflow, which only steps may do: use Start and First`)
 	})
 	deploying(t, func(d *deployment) {
 		d.run(racing("go"))

@@ -8,12 +8,12 @@ test("ready waits keep their order without a round trip for each", async (t) => 
   const { url, counts } = await proxy(t);
   const app = new App({ url, logger: { warn() {} }, defaults: { queue: newQueue().name } });
   const numbers = Array.from({ length: 260 }, (_, n) => n);
-  const collect = app.task("collect", { attempts: 1 }, async (_: null, job) => {
+  const collect = app.task("collect", { attempts: 1 }, async (_, job) => {
     const order: unknown[] = [];
     await Promise.all(numbers.map(async (n) => order.push(await job.waitForSignal(`s${n}`))));
     return order;
   });
-  const handle = await collect.publish(null);
+  const handle = await collect.publish({});
   for (const n of numbers.toReversed()) await handle.signal(`s${n}`, n);
   const worker = app.work(undefined, { signals: false });
   t.after(() => worker.close());

@@ -305,7 +305,8 @@ func (q *stepsWalk) add(s *State, job op.Origin, view *workflows.StepView) bool 
 		if !q.page.reserve(s, len(step.Name)) {
 			return false
 		}
-		q.answer.Signals = append(q.answer.Signals, api.PendingSignal{Name: step.Name, Time: step.Time, SetAside: view.SetAside, Unasked: view.Unasked, Arrival: step.Arrival})
+		signal := api.PendingSignal{Name: step.Name, Time: step.Time, SetAside: view.SetAside, Unasked: view.Unasked, Arrival: step.Arrival}
+		q.answer.Signals = append(q.answer.Signals, signal)
 		return true
 	}
 
