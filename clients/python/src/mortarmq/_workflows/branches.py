@@ -20,6 +20,7 @@ BRANCH_SECONDS = 5
 # of its run, unless code outside the run shares the lock.
 _RESTS = re.compile(r"asyncio\.(locks\.|queues\.|tasks\._wait)|(asyncio|anyio)\..*\.__aexit__")
 _JOINS = re.compile(r"(asyncio\.taskgroups|anyio\..*)\.__aexit__")
+_SLEEPS = re.compile(r"asyncio\.tasks\.sleep")
 
 
 class Branches:
@@ -32,11 +33,16 @@ class Branches:
         self.are_many = False
         self._known: set[object] = {self.root} if self.root else set()
         self._calling: set[object] = set()
+        self._reporters: set[object] = set()  # the other branches, if they have only set statuses
         #: Tasks that only wait for another task's workflow call, in a way that `waits_in` cannot
         #: detect. A task is listed once for each call that it waits for.
         self.waiting: list[object] = []
 
-    def begin_call(self, branch: object) -> None:
+    def begin_call(self, branch: object, is_status: bool = False) -> None:
+        if not is_status:
+            self._reporters.discard(branch)
+        elif branch not in self._known:
+            self._reporters.add(branch)
         self.root = self.root or branch
         self.are_many |= branch != self.root
         self._known.add(branch)
@@ -95,6 +101,9 @@ class Branches:
         awaited = future._fut_waiter  # noqa: SLF001
         if awaited is None or awaited.done():
             return True
+        # It is pausing until its next status. If it awaited a query, a step could follow instead.
+        if future in self._reporters and waits_in(future, _SLEEPS):
+            return False
         return not waits_in(future, _RESTS) and self._is_busy(awaited)
 
 

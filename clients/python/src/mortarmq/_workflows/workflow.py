@@ -331,7 +331,7 @@ class Workflow(Run):
         branch, label, leftovers = self.branch(), call.label, self._leftovers
         if self._is_returning and not self.branches.is_known(branch):
             leftovers.forgotten.add(branch)
-        self.branches.begin_call(branch)
+        self.branches.begin_call(branch, is_status=not moves_place)
         leftovers.open.setdefault(branch, call)  # keep the outer call if a step sets a status
         if moves_place:
             self.chunks.begin_call(branch)
