@@ -330,9 +330,7 @@ func (r scriptRun) step(s *statement, name string, onBegin func()) (any, error) 
 	opt := task.StepOptions{Attempts: given.Attempts, Backoff: given.Backoff, BackoffMax: given.BackoffMax}
 	opt.Timeout, opt.AtMostOnce = caseDuration(s.Options.Timeout), *cmp.Or(s.Options.AtMostOnce, new(false))
 	opt.Numbered, opt.Metered = s.Options.Numbered, s.Options.Metered
-	if *cmp.Or(s.Options.Compare, new(true)) {
-		opt.Input = expand(s.Options.Input, r.variable)
-	}
+	opt.Input, opt.SkipCompare = expand(s.Options.Input, r.variable), !*cmp.Or(s.Options.Compare, new(true))
 	if opt == (task.StepOptions{}) {
 		return task.Step(r.ctx, name, f)
 	}
@@ -397,7 +395,10 @@ func (r scriptRun) race(script []statement) (any, error) {
 }
 
 func (r scriptRun) childOptions(s *statement) task.ChildOptions {
-	return task.ChildOptions{PublishOptions: s.Options.ofPublish(r.world.prefix), AllowFailures: s.AllowFailures, ParentStream: s.Options.ParentStream}
+	return task.ChildOptions{
+		PublishOptions: s.Options.ofPublish(r.world.prefix), AllowFailures: s.AllowFailures, ParentStream: s.Options.ParentStream,
+		SkipCompare: !*cmp.Or(s.Options.Compare, new(true)),
+	}
 }
 
 func (r scriptRun) mapItems(s *statement) ([]any, error) {

@@ -25,7 +25,7 @@ type input struct {
 // ones.
 type changedCalls struct {
 	mu    sync.Mutex
-	first string
+	first string // among those without SkipCompare
 	// These map the recorded input and the present input of each changed call
 	// to the call's name.
 	byRecorded, byPresent map[input]string
@@ -89,7 +89,7 @@ func callSite() string {
 // arguments have moved between this call and an earlier changed call, add
 // returns the name of the call that has them now (to), and of the call for
 // which they were saved (from).
-func (c *changedCalls) add(name string, present input, recordedDigest string) (to, from string) {
+func (c *changedCalls) add(name string, present input, recordedDigest string, isPinned bool) (to, from string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	recorded := input{present.callee, recordedDigest}
@@ -102,10 +102,10 @@ func (c *changedCalls) add(name string, present input, recordedDigest string) (t
 	if recordedDigest == "" {
 		return "", ""
 	}
-	if c.first == "" {
-		c.first, c.byRecorded, c.byPresent = name, map[input]string{}, map[input]string{}
+	if c.first == "" && isPinned {
+		c.first = name
 	}
-	c.byRecorded[recorded], c.byPresent[present] = name, name
+	c.byRecorded, c.byPresent = withEntry(c.byRecorded, recorded, name), withEntry(c.byPresent, present, name)
 	return "", ""
 }
 
@@ -141,16 +141,19 @@ func (r *run) compareCall(c *call, saved *api.Step) error {
 	if c.facts.Args == "" {
 		return nil
 	}
-	c.facts.Pinned = true
 	hasChanged := recorded.Args != "" && recorded.Args != c.facts.Args
 	// A new call may have the arguments that were saved for another name.
 	if hasChanged || recorded == noFacts {
-		if to, from := r.changed.add(c.name, input{c.callee, c.facts.Args}, recorded.Args); to != "" {
+		if to, from := r.changed.add(c.name, input{c.callee, c.facts.Args}, recorded.Args, c.facts.Pinned); to != "" {
 			if err := r.mismatch(from, fmt.Sprintf("%q has the arguments that were saved for %q, so the items of a loop have moved", to, from),
-				"Restore their order. In new code, name each call by the id of its item, or list the items in a step."); err != nil {
+				"Restore their order. In new code, name each call by the id of its item, or list the items in a step. "+
+					"If the arguments are equal only by chance, let the job proceed, and choose them in a step in new code."); err != nil {
 				return err
 			}
 		}
+	}
+	if !c.facts.Pinned { // SkipCompare allows any other change
+		return nil
 	}
 	isFinished := saved != nil && (saved.Kind == api.StepSet || isFinal(saved))
 	var site string
@@ -163,14 +166,14 @@ func (r *run) compareCall(c *call, saved *api.Step) error {
 		problem := fmt.Sprintf("%q has other arguments than were recorded, and its function or task is called under computed names, "+
 			"so a loop could skip or repeat items", name)
 		if err := r.mismatch(name, problem, "Restore the old arguments, or put the change behind task.Patched. "+
-			"If the difference is harmless, as with a new token, remove the step's Input, or set ChildOptions.SkipCompare."); err != nil {
+			"If the difference is harmless, as with a new token, give the call the option SkipCompare."); err != nil {
 			return err
 		}
 	}
 	if recorded.Changed != "" && (isFinished || saved != nil && saved.State == api.StepFailed) {
 		return r.mismatch(c.name, fmt.Sprintf("it skips the step %q, which has changed its Input", c.name),
 			"Return the new value from the step instead. The saved step lacks it, so cancel this job, "+
-				"or remove the step's Input if the change does not matter.")
+				"or give the step the option SkipCompare if the change does not matter.")
 	}
 	return nil
 }

@@ -30,10 +30,11 @@ type ChildOptions struct {
 	// the current job, instead of their own streams. Each such chunk names its
 	// child.
 	ParentStream bool
-	// SkipCompare keeps a replay from comparing the children's arguments, as it
-	// otherwise does like a StepOptions.Input. Use it for arguments that differ
-	// in each run, such as the time. The items of MapFrom are never compared.
-	// A replay that gives a saved child another task is always held.
+	// SkipCompare lets the children's arguments differ in a replay, which
+	// otherwise compares them like a StepOptions.Input. Use it for arguments
+	// that differ in each run, such as the time. A replay is still held if they
+	// have moved to another call, or if a saved child has another task. The
+	// items of MapFrom are never compared.
 	SkipCompare bool
 }
 
@@ -174,9 +175,8 @@ func (r *run) waitForSet(ctx context.Context, name string, allowFailures bool) (
 func (t *definition) newSetCall(name string, list itemList, opt *ChildOptions) *call {
 	c := &call{name: name, kind: api.StepSet}
 	c.facts.Task, c.callee, c.formerNames = t.name, t.name, t.opt.FormerNames.list()
-	if !opt.SkipCompare {
-		c.facts.Args = digest(cmp.Or(list.only, list.slice))
-	}
+	c.facts.Args = digest(cmp.Or(list.only, list.slice))
+	c.facts.Pinned = c.facts.Args != "" && !opt.SkipCompare
 	return c
 }
 

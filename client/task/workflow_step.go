@@ -73,6 +73,9 @@ type StepOptions struct {
 	// Only exported fields count, and an input of over 64 KiB is not compared.
 	// Default nil: no comparison.
 	Input any
+	// SkipCompare lets Input differ in a replay, as with a new token. The job
+	// is still held if an Input has moved to another call.
+	SkipCompare bool
 	// AtMostOnce records the step's start before it runs, and never runs it
 	// again. After a failure, a crash or a worker's stop, the step returns a
 	// *StepFailed: see its OutcomeUnknown. A retry of the job with FromStep
@@ -171,6 +174,7 @@ func runStep(ctx context.Context, name string, opt *StepOptions, into pointer, t
 	s.isReplay = func(saved *api.Step) bool { return saved.State == api.StepFailed }
 	if s.opt.Input != nil {
 		s.facts.Args, s.callee = digest(opt.Input), fmt.Sprintf("%p", typed)
+		s.facts.Pinned = s.facts.Args != "" && !opt.SkipCompare
 	}
 	recorded := r.facts.of(name)
 	// A step that was recorded as AtMostOnce stays so, even if a deploy has

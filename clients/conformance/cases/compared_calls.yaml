@@ -261,3 +261,58 @@ such a job also needs to proceed only once if it lacks a call:
     - {expect: suspended, job: order, waits_for: pack-3}
     - {signal: packed, job: pack 3}
     - {expect: done, job: order}
+
+steps that opt out of the comparison diverge if their items have moved:
+  needs: [deploys]
+  tasks:
+    payroll:
+      do:
+        - {step: pay-0, options: {input: anna, compare: false}, do: [effect: anna]}
+        - wait_for_signal: go
+  events:
+    - publish: payroll
+    - {expect: suspended, waits_for: go}
+    - deploy:
+        payroll:
+          do:
+            - {step: pay-0, options: {input: bob, compare: false}, do: [effect: bob]}
+            - wait_for_signal: go
+            - {step: pay-1, options: {input: anna, compare: false}, do: [effect: anna]}
+    - signal: go
+    - {expect: held, error: pay-0.*have moved}
+    - effects: [anna]
+
+children that opt out of the comparison diverge if their items have moved:
+  needs: [deploys]
+  tasks:
+    pay: &pay {do: [effect: $n]}
+    payroll: {do: [{call: pay-0, task: pay, args: {n: 1}, options: {compare: false}}, wait_for_signal: go]}
+  events:
+    - publish: payroll
+    - {expect: suspended, waits_for: go}
+    - deploy:
+        pay: *pay
+        payroll:
+          do:
+            - {call: pay-0, task: pay, args: {n: 2}, options: {compare: false}}
+            - wait_for_signal: go
+            - {call: pay-1, task: pay, args: {n: 1}, options: {compare: false}}
+    - signal: go
+    - {expect: held, error: pay-0.*have moved}
+    - effects: ["1"]
+
+a loop that opts out of the comparison may have new arguments in each run:
+  needs: [scheduling]
+  tasks:
+    pay: {do: [effect: paid]}
+    payroll:
+      do:
+        - {call: pay-0, task: pay, args: {n: $run}, options: {compare: false}}
+        - {wait: first, duration: 10ms}
+        - {call: pay-1, task: pay, args: {n: $run}, options: {compare: false}}
+        - {wait: second, duration: 10ms}
+        - {call: pay-2, task: pay, args: {n: $run}, options: {compare: false}}
+  events:
+    - publish: payroll
+    - expect: done
+    - effects: [paid, paid, paid]

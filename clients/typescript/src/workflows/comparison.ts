@@ -25,7 +25,8 @@ const digestKinds = ["args", "full"] as const;
 
 const movedCure =
   "Restore the order of the items, for example by rolling back. In new code, name each call after " +
-  "its item's id, and not after its index.";
+  "its item's id, and not after its index. If the arguments are equal only by chance, let the job " +
+  "proceed, and choose them in a step in new code.";
 const loopCure =
   "Restore the old arguments, or put the change behind job.patched(). If the difference is " +
   "harmless, as with a new token, give the call the option compare: false.";
@@ -60,8 +61,9 @@ export class Comparison {
    * Returns the digest of a call's input. Call it synchronously when the handler makes the call,
    * because a loop may reuse the input object.
    */
-  digest(input: unknown): Digests | undefined {
-    return input === undefined ? undefined : digestsOf(input);
+  digest(input: unknown, options: { compare?: boolean } | undefined): Digests | undefined {
+    const digests = input === undefined ? undefined : digestsOf(input);
+    return digests && options?.compare === false ? { ...digests, mayChange: true } : digests;
   }
 
   /**
@@ -96,9 +98,11 @@ export class Comparison {
       const [old, now] = [saved?.facts?.[kind], digests[kind]];
       if (old === undefined || now === undefined || old === now) continue;
       this.#checkMove(name, callee, old, now);
+      if (!digests.mayChange) this.changed ??= name;
       // A row that each run loads anew may differ, so it holds the job only if it has moved.
       hasChanged ||= kind === "args" || !digests.hasRecord;
     }
+    if (digests.mayChange) return;
     const isFinished =
       saved?.kind === "set" || saved?.state === "done" || saved?.state === "caught";
     this.#checkLoop(name, callee, hasChanged && isFinished && saved.facts!.pinned === true);
@@ -144,7 +148,6 @@ export class Comparison {
     if (taker !== undefined) this.#onMoved(taker, name);
     this.#recorded.set(identify(callee, old), name);
     this.#present.set(identify(callee, args), name);
-    this.changed ??= name;
   }
 
   /**
@@ -182,7 +185,11 @@ export class Comparison {
 
 /** Returns the facts that record a call's arguments. */
 export function toFacts(digests: Digests | undefined): Facts {
-  return { args: digests?.args, full: digests?.full, pinned: digests ? true : undefined };
+  return {
+    args: digests?.args,
+    full: digests?.full,
+    pinned: digests && !digests.mayChange ? true : undefined,
+  };
 }
 
 /**

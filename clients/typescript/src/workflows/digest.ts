@@ -14,6 +14,8 @@ export interface Digests {
   full?: string;
   /** Set if `full` covers an instance with fields, such as an ORM's row, which may well change. */
   hasRecord?: boolean;
+  /** Set by `compare: false`. The arguments then hold the job only if they have moved. */
+  mayChange?: boolean;
 }
 
 export function digestsOf(input: unknown): Digests | undefined {

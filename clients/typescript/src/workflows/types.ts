@@ -44,7 +44,7 @@ export type StepOptions = Pick<JobOptions, "attempts" | "backoff" | "backoffMax"
    * set.
    */
   input?: unknown;
-  /** False turns off the comparison of `input`. */
+  /** False lets `input` differ in a replay, unless it has moved to another call. */
   compare?: boolean;
   /**
    * Lets a step name repeat: the steps are saved as `model#1`, `model#2` and so on. They must run
@@ -110,7 +110,7 @@ export interface ChildOptions extends Omit<MessageOptions, "task"> {
   /**
    * A replay compares the child's arguments with those of the first run. It holds the job if they
    * have changed, and their task is called in a loop. Set it to false if they differ in
-   * every run.
+   * every run. Arguments that have moved to another call still hold the job.
    */
   compare?: boolean;
 }

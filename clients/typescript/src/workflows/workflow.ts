@@ -24,7 +24,6 @@ import { forAccepted } from "./accepted.js";
 import { Children } from "./children.js";
 import { Chunks } from "./chunks.js";
 import { Comparison, toFacts, type Hold } from "./comparison.js";
-import type { Digests } from "./digest.js";
 import { sendCost, spendingOf } from "./costs.js";
 import { Failures } from "./failures.js";
 import { Grace } from "./grace.js";
@@ -312,7 +311,7 @@ export class Workflow implements Calls {
     const session = this.#session;
     const isNumberInUse = options?.numbered && this.#unfinished.has(this.#numbering.latest(given));
     const name = options?.numbered ? this.#numbering.next(given) : given;
-    const args = this.#digest(options?.input, options);
+    const args = this.#comparison.digest(options?.input, options);
     const operation = async (saved: Saved, stamp: Stamp) => {
       if (typeof run !== "function") {
         throw mistake(`step "${name}" takes a function, so that a replay can skip it`);
@@ -407,10 +406,6 @@ export class Workflow implements Calls {
     };
   }
 
-  #digest(input: unknown, options: { compare?: boolean } | undefined): Digests | undefined {
-    return options?.compare === false ? undefined : this.#comparison.digest(input);
-  }
-
   /**
    * Copies the arguments of a call that has not been sent yet. The call is sent only after an
    * await, and by then a loop may have modified the objects.
@@ -423,7 +418,7 @@ export class Workflow implements Calls {
 
   call(name: string, task: ChildTask, args: unknown, options: ChildOptions): Promise<unknown> {
     [args, options] = this.#snapshot(name, [args, options] as const);
-    const digest = this.#digest(args, options);
+    const digest = this.#comparison.digest(args, options);
     return this.#perform(name, "set", async (saved, stamp) => {
       checkOptions("call", options, childOptions);
       await this.#children.startOne(
@@ -442,7 +437,7 @@ export class Workflow implements Calls {
 
   start(name: string, task: ChildTask, args: unknown, options: ChildOptions): Promise<Child> {
     [args, options] = this.#snapshot(name, [args, options] as const);
-    const digest = this.#digest(args, options);
+    const digest = this.#comparison.digest(args, options);
     return this.#perform(name, "set", async (saved, stamp) => {
       checkOptions("start", options, childOptions);
       await this.#children.startOne({ name, task, digest, stamp }, saved, args, options);
@@ -456,7 +451,7 @@ export class Workflow implements Calls {
     // Digest only arrays and Sets, because other iterables can be read only once. A Set's order
     // matters here, since it is the order of the results.
     const list = items instanceof Set ? [...items] : items;
-    const digest = Array.isArray(list) ? this.#digest(list, options) : undefined;
+    const digest = Array.isArray(list) ? this.#comparison.digest(list, options) : undefined;
     return this.#perform(name, "set", async (saved, stamp) => {
       checkOptions("map", options, { allowFailures: 1, cursor: 1, ...childOptions });
       const { allowFailures = false, ...others } = options;

@@ -142,7 +142,7 @@ class StepOptions(TypedDict, total=False):
     Of a Django model instance, only the primary key is compared.
     """
     compare: bool
-    """False keeps a replay from comparing the arguments, for example if they include the time."""
+    """False lets the arguments differ in a replay, unless they have moved to another call."""
     metered: bool
     """Before the step runs, suspends the job while a rate limit of its key or queue is in debt."""
     numbered: bool
@@ -186,7 +186,7 @@ class CallOptions(JobOptions, total=False):
     parent_stream: bool
     """Makes a child's `write` go to its parent's stream, instead of its own."""
     compare: bool
-    """False keeps a replay from comparing a child's arguments, as when they include the time."""
+    """False lets a child's arguments differ in a replay, unless they have moved to another call."""
     using: str | None
     """The alias of the Django database whose commit `publish_on_commit` waits for."""
     outbox: object

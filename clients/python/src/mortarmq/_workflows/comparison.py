@@ -16,7 +16,7 @@ from .._values import JSON
 from .frames import is_literal
 from .sequencer import Sequencer
 
-#: The placeholder for the input of a call that has no arguments, or has `compare=False`.
+#: The placeholder for the input of a call that has no arguments.
 NO_INPUT = object()
 
 # A step that was saved under Python 3.11 or earlier has these scopes in the name of its lambda.
@@ -24,7 +24,8 @@ _COMPREHENSION = re.compile(r"<(list|set|dict)comp>\.")
 
 _MOVED_CURE = (
     "Name each call of a loop after its item's id and not its index, and sort a set before you "
-    "loop over it. This job goes on once its items come in their old order."
+    "loop over it. This job goes on once its items come in their old order. If the arguments are "
+    "equal only by chance, let it proceed, and choose them in a step in new code."
 )
 _TASK_CURE = (
     "If the task was renamed, list its old name in former_names. "
@@ -108,11 +109,14 @@ class Comparison:
         self._repeated: set[object] = set()  # those that were called under several names
         self._computed: set[object] = set()  # those with a name that is not a literal
 
-    def of_step(self, name: str, function: object, input: object) -> JSON:
+    def of_step(
+        self, name: str, function: object, input: object, options: StepOptions | None
+    ) -> JSON:
         if input is NO_INPUT:
             return {}
         label = getattr(function, "__qualname__", type(function).__qualname__)
-        facts = self._compare(name, label, function, input)
+        is_pinned = not options or options.get("compare") is not False
+        facts = self._compare(name, label, function, input, is_pinned)
         # All lambdas of a handler share their label, and all functions of a decorator their code.
         return self._check_loop(name, (label, getattr(function, "__code__", None)), facts)
 
@@ -130,12 +134,12 @@ class Comparison:
             return [given_of(item) if type(item) is Arguments else item for item in items]
         return items if isinstance(items, range) else NO_INPUT
 
-    def of_children(self, name: str, task: Definition, input: object) -> JSON:
+    def of_children(self, name: str, task: Definition, input: object, is_pinned: bool) -> JSON:
         old = self._recorded(name, "set").get("fn", task.name)
         if old != task.name and old not in task.names and not self._job.notes.accepts(name):
             problem = f"starts the task {task.name!r} as {name!r}, which was the task {old!r}"
             raise self._replay.diverge(problem, _TASK_CURE)
-        facts = self._compare(name, task.name, task.function, input, "set")
+        facts = self._compare(name, task.name, task.function, input, is_pinned, "set")
         return self._check_loop(name, task.name, facts) or {"fn": task.name}
 
     def _check_loop(self, name: str, callee: object, facts: JSON) -> JSON:
@@ -145,7 +149,7 @@ class Comparison:
         names are all literals are no loop, because their number does not depend on any data. An
         operator who accepts one such call accepts the loop, or else each round would hold the job.
         """
-        if not (facts and self._job.saved.steps):
+        if not ("pinned" in facts and self._job.saved.steps):
             return facts
         step = self._job.saved.steps.get(name, {})
         old = facts_of(step)
@@ -173,8 +177,15 @@ class Comparison:
         return facts_of(step) if step and step["kind"] == kind else {}
 
     def _compare(
-        self, name: str, function: str, callee: object, input: object, kind: str = "step"
+        self,
+        name: str,
+        function: str,
+        callee: object,
+        input: object,
+        is_pinned: bool,
+        kind: str = "step",
     ) -> JSON:
+        """Diverge if arguments have moved. Unless `is_pinned`, no other change counts."""
         args, full = ("", "") if input is NO_INPUT else digests(input)
         if not args:
             return {}
@@ -185,7 +196,9 @@ class Comparison:
             plain, plain_full = _plain_digests(callee, input)
             args, full = _joined(args, plain), full and _joined(full, plain_full)
         # Releases up to 0.11.0 let arguments change, so only a pinned call can hold a loop.
-        facts: JSON = {"fn": function, "args": args, "pinned": True}
+        facts: JSON = {"fn": function, "args": args}
+        if is_pinned:
+            facts["pinned"] = True
         if full:
             facts["full"] = full
             args = _all_forms(facts)
@@ -202,9 +215,11 @@ class Comparison:
             label = function if kind == "set" else _COMPREHENSION.sub("", old["fn"])
             self._note(self._vacated, name, label, _recorded_forms(old))
         self._note(self._claimed, name, function, args)
-        which = "the unfinished step " * (step["state"] in ("retrying", "begun"))
-        problem = f"calls {which}{name!r} with other arguments than were recorded"
-        self._job.changed_arguments = self._job.changed_arguments or problem
+        if is_pinned and not self._job.changed_arguments:
+            which = "the unfinished step " * (step["state"] in ("retrying", "begun"))
+            self._job.changed_arguments = (
+                f"calls {which}{name!r} with other arguments than were recorded"
+            )
         return facts
 
     def _note(self, names: dict[tuple[str, str], str], name: str, function: str, args: str) -> None:

@@ -11,7 +11,7 @@ from functools import partial
 from .._convert.converter import exact_types_of
 from .._tasks.options import StepOptions
 from .._tasks.task import Task, sender_of
-from .comparison import NO_INPUT, Comparison
+from .comparison import Comparison
 from .results import load_result
 from .run import Run
 from .sequencer import Sequencer
@@ -35,7 +35,7 @@ class Recall:
         record = self._steps[name]
         if not (record["state"] == "done" and self._replay.take_next(name, "step")):
             return NOT_RECALLED
-        self._comparison.of_step(name, function.func, input_of(function, options))
+        self._comparison.of_step(name, function.func, input_of(function, options), options)
         self._comparison.check_skipped(name, options)
         is_encoded = options and options.get("decode")
         if not is_encoded and type(record.get("value")) in exact_types_of(function.func):
@@ -56,6 +56,6 @@ class Recall:
             return NOT_RECALLED
         assert child and isinstance(task, Task)
         sender = sender_of(task)
-        input = NO_INPUT if sender.options.get("compare") is False else (args, kwargs)
-        self._comparison.of_children(name, sender.task, input)
+        is_pinned = sender.options.get("compare") is not False
+        self._comparison.of_children(name, sender.task, (args, kwargs), is_pinned)
         return load_result(self._job, name, sender.task, child, self._replay.misfit)

@@ -50,9 +50,7 @@ def input_of(function: partial[object], options: StepOptions | None) -> object:
     """Return the input of a step that a replay compares with the record, or NO_INPUT."""
     args, keywords = function.args, function.keywords
     given = (args, keywords) if args or keywords else NO_INPUT
-    if not options:
-        return given
-    return NO_INPUT if options.get("compare") is False else options.get("input", given)
+    return options.get("input", given) if options else given
 
 
 class Step:

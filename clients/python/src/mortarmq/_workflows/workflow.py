@@ -45,7 +45,7 @@ from .._tasks.spans import records_spans
 from .._values import JSON, read_time
 from .children import ChildSet
 from .chunks import WRITTEN, Chunks
-from .comparison import NO_INPUT, Comparison
+from .comparison import Comparison
 from .costs import add_cost, send_cost
 from .failures import Failures, explain_uncaught
 from .leftovers import Leftovers, OpenCall
@@ -440,7 +440,9 @@ class Workflow(Run):
         if options and options.get("at_most_once") and name in self.failures.abandoned:
             await self.failures.save()  # the step was cancelled in this run, so this raises
         step = Step(self, name, function, options, self._find(name, "step"))
-        compared = self._comparison.of_step(name, function.func, input_of(function, options))
+        compared = self._comparison.of_step(
+            name, function.func, input_of(function, options), options
+        )
         if step.has_ended:
             self._comparison.check_skipped(name, options)
         call = Call(name, "step")
@@ -550,9 +552,7 @@ class Workflow(Run):
         joins: bool,
     ) -> None:
         name, call = children.name, Call(children.name, "start")
-        facts = self._comparison.of_children(
-            name, children.task, input if children.is_compared else NO_INPUT
-        )
+        facts = self._comparison.of_children(name, children.task, input, children.is_compared)
         saved = await self._arrive(call, "set")
         with await self.work():
             if not saved or saved["state"] == "spawning":
