@@ -219,10 +219,6 @@ func (x jobInternals) StepBegan() {
 	}
 }
 
-// KeepsPlace reports whether the delivery has wire.FlagMsgKeepsPlace. The
-// gateway passes it on, because workers of 0.11.0 check replays only with it.
-func (x jobInternals) KeepsPlace() bool { return x.j != nil && x.j.keepsPlace }
-
 // MayLinger reports whether a workflow may keep its worker's slot while it
 // waits. That is unsafe with Prefetch, because its child could be waiting for
 // the same slot without the broker knowing. It is also unsafe with HandlerMax,

@@ -42,7 +42,6 @@ type job struct {
 	isReported bool              // package task has already logged the handler's outcome
 
 	keepsHistory bool
-	keepsPlace   bool
 	mayWait      bool
 	hasMore      bool
 }
@@ -50,7 +49,7 @@ type job struct {
 func (j *job) init(in *core.Job) {
 	j.receipt = in.Receipt
 	j.tag, j.stamp = in.JobTag, in.Stamp
-	j.keepsHistory, j.keepsPlace = in.KeepsHistory, in.KeepsPlace
+	j.keepsHistory = in.KeepsHistory
 	j.mayWait = in.MayWait
 	j.hasMore = in.HasMore
 	j.failures.Store(uint32(in.Failures))

@@ -9,7 +9,7 @@ import (
 )
 
 func (w *writer) act(action, more string) answer {
-	return w.do("POST", "/v1/topics/q/step", fmt.Sprintf(`{"action": %q, "receipt": %q%s}`, action, w.receipt, more), "Mortarmq-Workflows", "4")
+	return w.do("POST", "/v1/topics/q/step", fmt.Sprintf(`{"action": %q, "receipt": %q%s}`, action, w.receipt, more), "Mortarmq-Workflows", "5")
 }
 
 // newTenantJob publishes a job with a cost of 60 for the key a, whose bucket
@@ -39,7 +39,7 @@ func TestMeteredStep(t *testing.T) {
 	page.want("budget key")
 	w.lookUp().has("state", "ready", "budget.scope", "key", "reported_cost", "150")
 	w.do("GET", "/v1/topics/q/balances", "").has("items.0.key", "a", "items.0.balance", "-50")
-	w.post("q/receive", "", "Mortarmq-Workflows", "4").has("items.#", "0")
+	w.post("q/receive", "", "Mortarmq-Workflows", "5").has("items.#", "0")
 
 	w.do("PUT", "/v1/topics/q/limit?key=a&max_rate=unlimited", "").ok()
 	page.want("budget")

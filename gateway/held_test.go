@@ -24,7 +24,7 @@ func TestOperateHeldJobs(t *testing.T) {
 	c.post("q/jobs/"+ids[0]+"/wake", "").has("state", "ready")
 	c.post("q/jobs/wake?text=b&count=1", "").has("changed", "1")
 	c.post("q/jobs/"+ids[2]+"/wake", "")
-	woken := c.post("q/receive?max=3", "", "Mortarmq-Workflows", "4", "Mortarmq-Worker-Version", "v2").has("items.#", "3")
+	woken := c.post("q/receive?max=3", "", "Mortarmq-Workflows", "5", "Mortarmq-Worker-Version", "v2").has("items.#", "3")
 	for item, why := range map[string]string{"0": "wanted pay", "1": "wanted ship", "2": "wanted pay"} {
 		c.post("q/nack", `{"receipts": ["`+woken.get("items."+item+".receipt")+`"], "diverged": true, "text": "`+why+`"}`).has("failed", "0")
 	}

@@ -11,7 +11,7 @@ import (
 
 // next receives a job as a worker that knows restarts.
 func (c caller) next(queue string) answer {
-	return c.post(queue+"/receive?wait=30s", "", "Mortarmq-Workflows", "4").has("items.#", "1")
+	return c.post(queue+"/receive?wait=30s", "", "Mortarmq-Workflows", "5").has("items.#", "1")
 }
 
 // withReceipt returns the body of a workflow's request for a received job.

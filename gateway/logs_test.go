@@ -17,7 +17,7 @@ func TestLogsReachTheHistory(t *testing.T) {
 	path := "/v1/topics/q/jobs/" + c.post("q/messages?task=ship", "4711").get("job") + "/history"
 	var receipt string
 	receive := func() {
-		a := c.post("q/receive?wait=1m&worker=w", "", "Mortarmq-Workflows", "4", "Mortarmq-Worker-Version", "1.2%C3%A9")
+		a := c.post("q/receive?wait=1m&worker=w", "", "Mortarmq-Workflows", "5", "Mortarmq-Worker-Version", "1.2%C3%A9")
 		receipt = a.has("items.0.history", "true").get("items.0.receipt")
 	}
 	send := func(route, body string) answer { return c.post("q/"+route, strings.ReplaceAll(body, "@", receipt)) }

@@ -163,7 +163,7 @@ func TestBlockedSchedule(t *testing.T) {
 	c.do("POST", nightly+"/resume", "").ok()
 
 	c.post("q/jobs/"+first+"/wake", "")
-	receipt = c.post("q/receive?wait=30s", "", "Mortarmq-Workflows", "4").get("items.0.receipt")
+	receipt = c.post("q/receive?wait=30s", "", "Mortarmq-Workflows", "5").get("items.0.receipt")
 	c.post("q/nack", `{"receipts": ["`+receipt+`"], "diverged": true, "text": "why"}`).has("failed", "0")
 	wantBlocker(first, "held", true)
 	c.do("DELETE", "/v1/topics/q/jobs/"+first, "").ok()

@@ -207,7 +207,7 @@ func TestRetryByVersion(t *testing.T) {
 // has a result.
 func (c caller) finishWorkflow(value string) string {
 	id := c.post("q/messages?task=refund", value).get("job")
-	receipt := c.post("q/receive?wait=1m", "", "Mortarmq-Workflows", "4").get("items.0.receipt")
+	receipt := c.post("q/receive?wait=1m", "", "Mortarmq-Workflows", "5").get("items.0.receipt")
 	step := func(fields string) { c.post("q/step", `{"receipt": "`+receipt+`", `+fields+`}`) }
 	c.post("q/save", `{"items": [{"receipt": "`+receipt+`", "name": "look", "value": 1}]}`).has("failed", "0")
 	step(`"action": "fail", "name": "charge", "attempts": 1, "error": {"type": "CardError", "message": "declined"}`)

@@ -41,7 +41,7 @@ func (c caller) newWriter() *writer {
 }
 
 func (w *writer) receive() {
-	w.receipt, w.written = w.post("q/receive?wait=60s&lease=1h", "", "Mortarmq-Workflows", "4").get("items.0.receipt"), 0
+	w.receipt, w.written = w.post("q/receive?wait=60s&lease=1h", "", "Mortarmq-Workflows", "5").get("items.0.receipt"), 0
 }
 
 func (w *writer) write(values ...any) {

@@ -15,7 +15,7 @@ func startChecked(t *testing.T, query string, settings ...string) *flow {
 	c.makeQueue("q")
 	c.makeQueue("parts")
 	f := &flow{caller: c, id: c.post("q/messages?"+query, "x").get("job"), version: "v1"}
-	f.run().has("items.0.keeps_place", "true")
+	f.run()
 	return f
 }
 
@@ -130,7 +130,7 @@ func TestCheckedNeedsNewWorker(t *testing.T) {
 	plain := f.post("q/messages", "y").get("job")
 
 	old := &flow{caller: f.caller, isOlder: true}
-	old.run().has("items.0.job", plain, "items.0.keeps_place", "")
+	old.run().has("items.0.job", plain)
 	old.receive("0s").has("items.#", "0")
 	f.run().has("items.0.failures", "0")
 }

@@ -12,7 +12,7 @@ import (
 type flow struct {
 	caller
 	id, receipt string
-	isOlder     bool   // the worker announces a level below 4
+	isOlder     bool   // the worker announces no level
 	version     string // of the worker, and its name
 }
 
@@ -36,9 +36,9 @@ func (f *flow) run() answer {
 }
 
 func (f *flow) receive(wait string) answer {
-	level := "4"
+	level := "5"
 	if f.isOlder {
-		level = "3"
+		level = ""
 	}
 	return f.do("POST", "/v1/topics/q/receive?lease=1h&wait="+wait+"&worker="+f.version, "", "Mortarmq-Workflows", level, "Mortarmq-Worker-Version", f.version)
 }

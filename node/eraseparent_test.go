@@ -201,11 +201,11 @@ func TestRetryBesideErasedChild(t *testing.T) {
 
 		f.equal(retry(parent, false).Code, wire.CodeOK)
 		f.equal(f.finish(f.receive("kids"), `"charged"`), wire.CodeOK)
-		parent = f.receiveWith("q", wire.FlagsReceiveChecks)
+		parent = f.receiveWith("q", wire.FlagsReceiveWorkflows)
 		die(parent)
 		f.contains(retry(parent, false).Message, "it is erased")
 		f.equal(retry(parent, true).Code, wire.CodeOK)
-		parent = f.receiveWith("q", wire.FlagsReceiveChecks)
+		parent = f.receiveWith("q", wire.FlagsReceiveWorkflows)
 		f.equal(f.waitForSet(parent).Suspended, false)
 		f.equal(f.steps(parent).Items[0].State, "done")
 		f.equal(f.children(parent, 0).Items[1].State, "done")

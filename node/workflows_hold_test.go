@@ -14,12 +14,27 @@ import (
 
 // awaitAs is await for a worker that can check replays.
 func (f *flows) awaitAs(worker, version string) uint64 {
-	const flags = wire.FlagReceiveWait | wire.FlagReceiveWorker | wire.FlagReceiveVersion | wire.FlagsReceiveChecks
+	const flags = wire.FlagReceiveWait | wire.FlagReceiveWorker | wire.FlagReceiveVersion | wire.FlagsReceiveWorkflows
 	f.lastID++
 	m := wire.Receive{Topic: []byte("q"), MaxMsgs: 1, MaxBytes: 1 << 20, ID: f.lastID, LeaseMillis: 3_600_000, Flags: flags}
 	m.Worker, m.Version = []byte(worker), []byte(version)
 	f.p.ok(m.Append(nil))
 	return f.lastID
+}
+
+// Goal: a receive of a library up to 0.11.0 is rejected, and leaves its
+// connection open and the job to other workers.
+func TestOlderLibraryGetsNoJobs(t *testing.T) {
+	f := newFlows(t, nil)
+	answerTo(f, operator.Publish{Topic: "q"})
+	for _, flags := range []uint16{1 << 9, 1<<9 | 1<<12, 1<<9 | 1<<12 | 1<<15} {
+		f.p.send((&wire.Receive{Topic: []byte("q"), MaxMsgs: 1, ID: uint64(flags), LeaseMillis: 1000, Flags: flags}).Append(nil))
+		var e wire.Err
+		f.p.check(e.Decode(f.p.take(wire.OpErr)))
+		f.equal(string(e.Message), wire.TextOlderWorker)
+	}
+	f.equal(f.hasDelivery(), false)
+	f.receiveWith("q", wire.FlagsReceiveWorkflows)
 }
 
 // within returns the next delivery and its receive, which must come in time.

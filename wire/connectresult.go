@@ -13,8 +13,8 @@ const (
 // The bits of ServerInfo.Features (protocol.md, "Connecting").
 const (
 	// BaseFeatures are the bits that every broker sets that can serve format
-	// version 11. A client needs all of them. The libraries of 0.11.0 test them
-	// one by one, so a broker must not drop any.
+	// version 11. The Go client needs all of them, also that of 0.12.0, so a
+	// broker must not drop any.
 	BaseFeatures uint32 = 1<<0 | 1<<1 | 1<<2 | 1<<3 | 1<<4 | 1<<5 | 1<<7 | 1<<10 | 1<<12 | 1<<14 | 1<<15 | 1<<16 | 1<<20 | 1<<21 | 1<<24 | 1<<29 | 1<<30
 
 	FeatureCalls   uint32 = 1 << 6  // the node serves the admin API, with CALL in DECLARE

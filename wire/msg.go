@@ -26,10 +26,6 @@ const (
 	// FlagMsgJob means that the tag of the job's id follows. It is set in a MSG
 	// with FlagMsgShared if the client asked for it with FlagConnectJobs.
 	FlagMsgJob uint16 = 1 << 9
-	// FlagMsgKeepsPlace says that the broker records the call at which each
-	// workflow's last run stopped, so that a worker can check its replay. The
-	// flag is set only if the receive has LevelChecks.
-	FlagMsgKeepsPlace uint16 = 1 << 10
 	// FlagMsgMayWait says that the worker may prefetch the job, that is, keep
 	// it until a slot is free. It is set only if the receive has
 	// FlagReceiveAhead.

@@ -30,19 +30,17 @@ const (
 	FlagReceiveFirstTime uint16 = 1 << 13
 	// FlagReceiveVersion says that Version follows.
 	FlagReceiveVersion uint16 = 1 << 14
-	// FlagsReceiveChecks announces LevelChecks, and needs all three of its
-	// bits. In any other SUB, bit 9 is FlagSubFinish.
-	FlagsReceiveChecks uint16 = 1<<9 | 1<<12 | 1<<15
-	// FlagReceiveFinalFailures announces LevelFinalFailures, together with
-	// FlagsReceiveChecks. In any other SUB this bit is FlagSubOrdered.
-	FlagReceiveFinalFailures uint16 = 1 << 3
-	// FlagReceiveLikeSQS is the same bit without FlagsReceiveChecks. It
+	// FlagsReceiveWorkflows announces LevelFinalFailures, and needs all four of
+	// its bits. In any other SUB, bit 3 is FlagSubOrdered, and bit 9 is
+	// FlagSubFinish.
+	FlagsReceiveWorkflows uint16 = 1<<3 | 1<<9 | 1<<12 | 1<<15
+	// FlagReceiveLikeSQS, without the other bits of FlagsReceiveWorkflows,
 	// replaces the broker's default attempts and backoff with those of SQS.
-	FlagReceiveLikeSQS = FlagReceiveFinalFailures
+	FlagReceiveLikeSQS uint16 = 1 << 3
 )
 
 const receiveFlags = FlagSubMustExist | FlagSubReceive | FlagReceiveWait | FlagReceiveCancel | FlagReceiveByKey | FlagReceiveKeyRuns |
-	FlagReceiveWorker | FlagReceiveFirstTime | FlagReceiveVersion | FlagReceiveAhead | FlagsReceiveChecks | FlagReceiveFinalFailures | FlagReceiveStamp
+	FlagReceiveWorker | FlagReceiveFirstTime | FlagReceiveVersion | FlagReceiveAhead | FlagsReceiveWorkflows | FlagReceiveStamp
 
 // LeaseOfGroup is the lease duration that selects the group's
 // delivery_lease_ms.
@@ -74,7 +72,7 @@ var (
 //	7+G     2     max_msgs; 0 asks only for what this receive_id already has
 //	9+G     4     max_bytes, 0 for the broker's credit_bytes
 //	13+G    2     flags: bit0 MUST_EXIST, bit4 RECEIVE, bit5 WAIT, bit6 CANCEL, bit7 BY_KEY, bit8 KEY_RUNS,
-//	              bit2 STAMP, bit3 FINAL_FAILURES, bit11 WORKER, bit13 FIRST_TIME, bits 9, 12 and 15 CHECKS
+//	              bit2 STAMP, bit3 LIKE_SQS, bit11 WORKER, bit13 FIRST_TIME, bits 3, 9, 12 and 15 WORKFLOWS
 //	15+G    8     receive_id, not 0
 //	23+G    4     lease_ms, or LeaseOfGroup
 //	27+G    1+T   topic_len, topic
@@ -187,7 +185,7 @@ func (m *Receive) names() (names [2]*[]byte) {
 
 // IsLikeSQS reports whether m has FlagReceiveLikeSQS.
 func (m *Receive) IsLikeSQS() bool {
-	return m.Flags&(FlagReceiveLikeSQS|FlagsReceiveChecks) == FlagReceiveLikeSQS
+	return m.Flags&FlagsReceiveWorkflows == FlagReceiveLikeSQS
 }
 
 // Append appends the whole frame. It sets FlagSubReceive.

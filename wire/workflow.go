@@ -158,7 +158,7 @@ type WorkflowRequest struct {
 	Millis  uint64 // a duration or a time, unless the action gives it another meaning, such as a cost
 	First   uint32 // the index of the first child in a spawn, unless the action gives it another meaning
 
-	Checked        bool   // this run checks its replay, so from now on only a worker of LevelChecks gets the job
+	Checked        bool   // this run checks its replay, so from now on only a worker of LevelFinalFailures gets the job
 	SharesStream   bool   // the children of this spawn write to their parent's stream
 	DurationMillis uint32 // how long the step's function ran, for a save or a failure
 
@@ -171,13 +171,13 @@ type WorkflowRequest struct {
 	Log      []byte // the run's log output so far, because this request may end the run
 
 	// Once a workflow has used either of these two fields, only a worker of
-	// LevelChecks gets the job.
+	// LevelFinalFailures gets the job.
 	Facts    []byte // JSON about the call, for a replay to compare; the broker only stores it; borrowed from the payload
 	Question bool   // the wait consumes only a signal that arrives while the wait is open
 
 	// FinalFailures says that the run makes each failure final that its handler
 	// catches. Once it has saved a call, only a receive with
-	// FlagReceiveFinalFailures gets the job.
+	// LevelFinalFailures gets the job.
 	FinalFailures bool
 }
 

@@ -33,7 +33,6 @@ type Job struct {
 	JobTag      wire.JobTag    // the tag in its job id; 0 if the broker has no job ids
 
 	KeepsHistory bool // its queue records its runs and logs
-	KeepsPlace   bool // the broker records the call at which a workflow's last run stopped
 	MayWait      bool // the job may be prefetched until a slot is free: see ReceiveOptions.WorkAhead
 	HasMore      bool // set on the first job of a receive with KeyRuns if the broker has truncated the response
 }

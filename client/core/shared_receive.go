@@ -141,7 +141,7 @@ func (rc *receiver) onMsg(f wire.Frame) error {
 	}
 	r.jobs = append(r.jobs, Job{Delivery: d, Receipt: m.Receipt(wire.ClusterTag(rc.directory.identity.cluster)),
 		MayWait: m.Flags&wire.FlagMsgMayWait != 0, AskedAt: r.beganAt, Stamp: m.Stamp,
-		Workflow: m.Workflow, WorkflowTag: m.WorkflowTag, KeepsHistory: m.Flags&wire.FlagMsgHistory != 0, KeepsPlace: m.Flags&wire.FlagMsgKeepsPlace != 0,
+		Workflow: m.Workflow, WorkflowTag: m.WorkflowTag, KeepsHistory: m.Flags&wire.FlagMsgHistory != 0,
 		Lease: clock.Duration(m.LeaseMillis) * clock.Millisecond, MaxAttempts: m.MaxAttempts, Failures: failuresOf(&m), FirstTime: m.FirstTime, JobTag: m.JobTag})
 	r.uncertain = true
 	return nil

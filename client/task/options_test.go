@@ -60,13 +60,13 @@ func TestHistorySteps(t *testing.T) {
 	}
 }
 
-// Goal: once this library has saved a call, a worker that would lose a caught
-// failure does not get the job.
+// Goal: once this library has saved a call, a worker that announces no level
+// does not get the job.
 func TestOlderWorkerGetsNoWorkflow(t *testing.T) {
 	deploying(t, func(d *deployment) {
 		d.run(making("a 1"))
 		wantText(t, d.job.Signal(d.t.Context(), "go", nil), "<nil>")
-		opt := client.ReceiveOptions{Max: 1, Wait: time.Second, WorkflowLevel: wire.LevelChecks}
+		opt := client.ReceiveOptions{Max: 1, Wait: time.Second}
 		wantText(t, len(must(d.c.Receive(d.t.Context(), "default", opt))), "0")
 		opt.WorkflowLevel = wire.LevelFinalFailures
 		wantText(t, len(must(d.c.Receive(d.t.Context(), "default", opt))), "1")

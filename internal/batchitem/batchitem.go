@@ -62,7 +62,6 @@ type Item struct {
 	Suspect      Ignored `json:"suspect"`
 	Workflow     Ignored `json:"workflow"`
 	History      Ignored `json:"history"`
-	KeepsPlace   Ignored `json:"keeps_place"`
 	MayWait      Ignored `json:"may_wait"`
 	Stamp        Ignored `json:"stamp"`
 	Entry        Ignored `json:"entry"`

@@ -136,7 +136,7 @@ func (o operator) finishAgents(tag string) {
 // takeAgent is take for a worker that checks its replays.
 func (w worker) takeAgent(queue, version, value string) *client.Delivery {
 	w.o.t.Helper()
-	return w.take(queue, value, client.ReceiveOptions{WorkflowLevel: wire.LevelChecks, WorkerVersion: version})
+	return w.take(queue, value, client.ReceiveOptions{WorkflowLevel: wire.LevelFinalFailures, WorkerVersion: version})
 }
 
 // hasStream reads a job's stream to its end, and fails unless that leaves

@@ -21,7 +21,7 @@ var (
 	askApproval  = request{Action: wire.WorkflowWaitSignal, Name: "approve", Signal: "approve", Checked: true, Question: true}
 )
 
-var honoursFacts = client.ReceiveOptions{WorkflowLevel: wire.LevelChecks}
+var honoursFacts = client.ReceiveOptions{WorkflowLevel: wire.LevelFinalFailures}
 
 // fillClaims is the part of fill that needs format version 9.
 func (o operator) fillClaims(tag string) {

@@ -123,7 +123,7 @@ func (w worker) takeTrip(name string) *client.Delivery {
 // workflows.
 func (w worker) take(queue, value string, options client.ReceiveOptions) *client.Delivery {
 	w.o.t.Helper()
-	options.Max, options.Wait, options.Lease, options.WorkflowLevel = 100, patience, client.MaxLease, wire.LevelChecks
+	options.Max, options.Wait, options.Lease, options.WorkflowLevel = 100, patience, client.MaxLease, wire.LevelFinalFailures
 	jobs, err := w.Receive(w.o.t.Context(), queue+w.tag, options)
 	if err != nil || len(jobs) != 1 || string(jobs[0].Value) != value {
 		w.o.t.Fatalf("%s%s delivers %+v, want %s: %v", queue, w.tag, jobs, value, err)

@@ -228,8 +228,8 @@ func (c *jobsChange) textPartial() string {
 }
 
 // isPlain reports whether the change selects only by state, key and task,
-// without a count or a dry run. Its cursor then has the format that a leader of
-// 0.11.0 can resume from.
+// without a count or a dry run. Its cursor is then only a page, which a leader
+// of 0.12.0 expects too.
 func (c *jobsChange) isPlain() bool {
 	return c.list.Filter == nil && !c.dryRun && c.count == math.MaxUint64
 }

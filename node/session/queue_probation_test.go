@@ -116,7 +116,7 @@ func (c *crew) step(w *crewWorker) {
 			m.Flags, m.Worker = m.Flags|wire.FlagReceiveWorker, []byte(w.name)
 		}
 		if w.checks {
-			m.Flags |= wire.FlagsReceiveChecks
+			m.Flags |= wire.FlagsReceiveWorkflows
 		}
 		c.send(w.peer, m.Append(nil))
 		w.asking = true

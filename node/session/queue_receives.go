@@ -213,6 +213,12 @@ func (rs *receives) admit(r request, m *wire.Receive, queues int) bool {
 	if !r.takesLease(m.LeaseMillis) {
 		return false
 	}
+	if m.IsOfOlderWorker() {
+		// UNSUPPORTED_VERSION would close the connection, which a gateway
+		// shares among its callers.
+		r.refuse(wire.CodeMutationNotPackable, wire.TextOlderWorker)
+		return false
+	}
 	if code := rs.broker.Refusing(); code != wire.CodeOK {
 		r.refuse(code, "")
 		return false

@@ -79,7 +79,7 @@ type InProgress struct {
 type JobInProgress struct {
 	_   struct{}
 	Job string `json:"job"`
-	// State is as in a Job, but may also be JobSuspended or JobHeld.
+	// State is as in a Job, but may also be JobHeld.
 	State string `json:"state"`
 }
 

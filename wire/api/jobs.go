@@ -21,20 +21,17 @@ type JobIDs struct {
 
 // The states of a job. The last four are final.
 const (
-	JobDelayed   = "delayed"   // its delay has not ended, or it is suspended
+	JobDelayed   = "delayed"   // it has not started, and its delay has not ended
 	JobReady     = "ready"     // it waits for a worker, or for a limit
 	JobBlocked   = "blocked"   // it waits for an earlier job with its key or name, or for its dead letter to be stored
 	JobRunning   = "running"   // a worker has its lease
 	JobRetrying  = "retrying"  // its worker has returned it, and it is not due again yet
+	JobSuspended = "suspended" // it is a workflow that waits for children, a signal or a time
 	JobDone      = "done"      // it was acknowledged
 	JobDead      = "dead"      // it has become a dead letter
 	JobCancelled = "cancelled" // it was ended by a cancel, a replace, a purge, forced retention or its expiry
 	JobForgotten = "forgotten" // it has ended, but the broker no longer knows its outcome
 )
-
-// JobSuspended is a filter that selects suspended workflows, which the filter
-// JobDelayed leaves out. It is never the State of a Job: see Job.Suspended.
-const JobSuspended = "suspended"
 
 // JobHeld is a filter that selects workflows whose replay has diverged from
 // their saved steps. It is never the State of a Job: see Job.Held.
@@ -67,8 +64,7 @@ type Job struct {
 	// Cancelling says that a running job is cancelled, and its worker has not
 	// stopped yet.
 	Cancelling bool `json:"cancelling,omitempty"`
-	// Suspended says that a delayed job is a workflow that waits for children,
-	// a signal or a time.
+	// Suspended says that State is JobSuspended.
 	Suspended bool `json:"suspended,omitempty"`
 	// Dying says that a blocked job will not run again, and only waits for its
 	// dead letter to be stored. Until then, a late ack can still make it done.
@@ -175,7 +171,7 @@ type Job struct {
 	Checked bool `json:"checked,omitempty"`
 	// Held is set for a workflow whose replay has diverged from its saved
 	// steps. The broker offers it to workers again from time to time. In
-	// between, it is delayed and suspended.
+	// between, it is suspended.
 	Held *Hold `json:"held,omitempty"`
 
 	// Budget is set for a ready job that waits for a rate limit or for its

@@ -63,7 +63,7 @@ func (h Hook) String() string {
 		}
 	}
 	text := query.Encode()
-	if h.Fallback != "" { // last, because release 0.11.0 stops reading there
+	if h.Fallback != "" { // last, as in the hooks that are stored
 		text = strings.TrimPrefix(text+"&fallback="+url.QueryEscape(h.Fallback), "&")
 	}
 	return strings.TrimSuffix(url.PathEscape(h.Task)+"?"+text, "?")

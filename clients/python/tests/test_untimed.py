@@ -23,8 +23,8 @@ class OldWorker:
     def __init__(self, url: str) -> None:
         self.url = url
 
-    def post(self, path: str, body: Any = None) -> Any:
-        headers = {"Content-Type": "application/json", "Mortarmq-Workflows": "4"}
+    def post(self, path: str, body: Any = None, level: str = "5") -> Any:
+        headers = {"Content-Type": "application/json", "Mortarmq-Workflows": level}
         data = None if body is None else json.dumps(body).encode()
         url = f"{self.url}/v1/topics/default{path}"
         with urllib.request.urlopen(
@@ -327,7 +327,7 @@ def test_drain_explains_such_an_except_at_the_first_failure(is_async, is_caught,
     assert ("so `except " in text, "so `except Declined`" in text) == (is_caught, is_caught)
 
 
-def test_an_old_worker_gets_no_workflow_of_a_new_one(app: mortarmq.App, old: OldWorker) -> None:
+def test_a_worker_without_a_level_gets_no_workflow(app: mortarmq.App, old: OldWorker) -> None:
     @app.task
     def order() -> None:
         mortarmq.current_job().wait_for_signal("go")
@@ -336,6 +336,6 @@ def test_an_old_worker_gets_no_workflow_of_a_new_one(app: mortarmq.App, old: Old
         job = order.publish()
         until(lambda: job.info().suspended)
     job.signal("go")
-    assert old.post("/receive?wait=200ms")["items"] == []
+    assert old.post("/receive?wait=200ms", level="")["items"] == []
     with app.worker():
         job.result()

@@ -16,7 +16,7 @@ async function earlierJob(t: TestContext) {
   const post = async (action: string, body: object) => {
     const answer = await fetch(`${broker.url}/v1/topics/${queue.name}/${action}`, {
       method: "POST",
-      headers: { "content-type": "application/json", "mortarmq-workflows": "4" },
+      headers: { "content-type": "application/json", "mortarmq-workflows": "5" },
       body: JSON.stringify(body),
     });
     assert.ok(answer.ok, await answer.clone().text());

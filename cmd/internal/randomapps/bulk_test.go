@@ -26,12 +26,9 @@ const (
 	messageBytesMax = "64KiB"
 )
 
-// newBulk returns nil if the libraries lack publish_many. With hasLargeItem,
+// newBulk plans the calls of publish_many. With hasLargeItem,
 // the broker rejects one item in the middle of each call.
 func newBulk(hasLargeItem bool) *bulk {
-	if !isAvailable("publish.many") {
-		return nil
-	}
 	kinds := slices.Repeat([]string{"paid"}, bulkItems)
 	b := &bulk{eventsOf(bulkKey, gateStruck, kinds...), eventsOf("job", gateStruck, kinds...)}
 	// So the first batch has events on both sides of the bad one.

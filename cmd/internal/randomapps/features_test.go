@@ -70,12 +70,7 @@ func dimensionsOf(language string) (ofApps, ofTasks []dimension) {
 	if language == celery {
 		return celeryAppDimensions, celeryTaskDimensions
 	}
-	for _, d := range taskDimensions {
-		if d = slices.DeleteFunc(slices.Clone(d), func(f feature) bool { return !isAvailable(f) }); len(d) > 0 {
-			ofTasks = append(ofTasks, d)
-		}
-	}
-	return appDimensions, ofTasks
+	return appDimensions, taskDimensions
 }
 
 // conflicts has the features that are never drawn together, by the beginning of

@@ -90,7 +90,7 @@ type op struct {
 // newPlans returns nil for a next release or another app that the round lacks.
 func newPlans(a application) (p, next, other, rival *plan) {
 	app := a.app
-	p = &plan{Name: firstPlan, App: appOptions(app.scope("app")), Worker: fields{"concurrency": 128, "lease": shortLease, "grace": grace.String()}}
+	p = &plan{Name: firstPlan, App: app.scope("app"), Worker: fields{"concurrency": 128, "lease": shortLease, "grace": grace.String()}}
 	p.queues = map[string]fields{plainQueue: {}}
 	maps.Copy(p.Worker, app.scope("worker"))
 	delete(p.Worker, "embedded")
@@ -109,14 +109,6 @@ func newPlans(a application) (p, next, other, rival *plan) {
 		p.adaptToCelery()
 	}
 	return p, next, other, rival
-}
-
-// appOptions gives the libraries of 0.11.0 the defaults that the judge expects.
-func appOptions(own fields) fields {
-	if slices.Contains(strings.Fields(*lacks), "defaults") {
-		own["edition"] = "0.9"
-	}
-	return own
 }
 
 // isSupervised reports whether the worker runs its jobs in other processes.

@@ -21,7 +21,6 @@ var (
 	firstSeed = flag.Uint64("seed", 1, "the first seed")
 	whole     = flag.Bool("whole", false, "run as many seeds as it takes to cover all pairs")
 	keep      = flag.Bool("keep", false, "also keep the files of rounds without findings")
-	lacks     = flag.String("lacks", "", "the additions that the libraries lack, with spaces between them")
 	noShrink  = flag.Bool("noshrink", false, "print all findings, and run no second round")
 )
 

@@ -71,42 +71,17 @@ var (
 	renamed = row{`app.name=boutique app.former_names=["shop"]`}
 )
 
-// additions says which features the libraries of an earlier commit may lack.
-// .ci/clients finds out, and passes these names in the flag -lacks.
-var additions = map[string]string{
-	"topics": "language.",
-	// This came with subscribers in Go.
-	"sharing": "language.go subscriber.concurrency subscriber.type subscriber.shared_with app.former_names event.null",
-	"batches": "body.batch publish.many",
-	// Up to 0.11.0, the defaults need an edition, and no option turns them off:
-	// see appOptions.
-	"defaults": "task.strict task.timeout_per_step task.inherit_key subscriber.independent subscriber.one_per_key=false " + onlyRefunds,
-}
-
-// isAvailable reports whether the libraries under test have a feature.
-func isAvailable(f feature) bool {
-	for name := range strings.FieldsSeq(*lacks) {
-		if slices.ContainsFunc(strings.Fields(additions[name]), f.has) {
-			return false
-		}
-	}
-	return true
-}
-
-func (r row) isAvailable() bool { return isAvailable(feature(r.String())) }
-
-// drawSubscribers returns nil for a library without subscribers.
+// drawSubscribers returns nil for Celery, which has no subscribers.
 func drawSubscribers(language string, rng *rand.Rand) map[string]row {
-	if language == celery || !isAvailable(languageFeature(language)) {
+	if language == celery {
 		return nil
 	}
 	drawn := map[string]row{"keyed": keyRuns}
-	isLacking := func(f feature) bool { return !isAvailable(f) }
 	for i, r := range cover(subscriberDimensions, nil, rng)[:drawnSubscribers] {
-		drawn[fmt.Sprint("drawn", i)] = slices.DeleteFunc(r, isLacking)
+		drawn[fmt.Sprint("drawn", i)] = r
 	}
 	for i, r := range cover(batchDimensions, nil, rng)[:drawnBatchSubscribers] {
-		drawn[fmt.Sprint("batch", i)] = append(slices.DeleteFunc(r, isLacking), "body.batch")
+		drawn[fmt.Sprint("batch", i)] = append(r, "body.batch")
 	}
 	return drawn
 }
@@ -200,9 +175,6 @@ func (s subscriber) isPoison(label string) bool {
 // immediately, and the others at the gate.
 func eventsOf(key, gate string, kinds ...string) (events []plannedEvent) {
 	for i, kind := range kinds {
-		if !isAvailable(feature("event." + kind)) {
-			kind = "paid"
-		}
 		e := plannedEvent{Label: fmt.Sprint(key, ".", i), Key: key, Kind: kind, Gate: gate}
 		if i < 2 {
 			e.Gate = gateOpen
@@ -213,16 +185,10 @@ func eventsOf(key, gate string, kinds ...string) (events []plannedEvent) {
 }
 
 func newTopic(gate string, subscribers ...map[string]row) *topic {
-	t := &topic{Name: topicName, Kinds: []string{"paid", "refunded"}, Keys: [][]plannedEvent{}, Tasks: []string{}}
-	if isAvailable("event." + tombstone) {
-		t.Kinds = append(t.Kinds, tombstone)
-	}
+	t := &topic{Name: topicName, Kinds: []string{"paid", "refunded", tombstone}, Keys: [][]plannedEvent{}, Tasks: []string{}}
 	for _, rows := range subscribers {
 		for _, name := range slices.Sorted(maps.Keys(rows)) {
 			r := append(row{patient}, rows[name]...)
-			if !r.isAvailable() {
-				continue
-			}
 			s := newSubscriber(name, gate, r)
 			t.Subscribers = append(t.Subscribers, s)
 			if s.Starts != "" {
@@ -251,9 +217,7 @@ func (p *plan) addTopic(a application) (next, other, rival *plan) {
 	}
 
 	next = &plan{Name: "next", App: maps.Clone(p.App), Worker: p.Worker, Tasks: p.Tasks}
-	if renamed.isAvailable() {
-		maps.Copy(next.App, renamed.scope("app"))
-	}
+	maps.Copy(next.App, renamed.scope("app"))
 	next.Topic = newTopic(gateStruck, a.subscribers, shared, ofNextRelease)
 	next.Topic.Sync = true
 	next.Topic.Tasks = append(next.Topic.Tasks, bulkTask)
@@ -266,7 +230,7 @@ func (p *plan) addTopic(a application) (next, other, rival *plan) {
 }
 
 func newOtherPlan(p *plan) *plan {
-	other := &plan{Name: "other", App: appOptions(fields{"name": "audit"}), Tasks: []*task{}}
+	other := &plan{Name: "other", App: fields{"name": "audit"}, Tasks: []*task{}}
 	other.Worker = fields{"concurrency": 4, "lease": p.Worker["lease"], "grace": p.Worker["grace"], "queues": topicName + "," + sharedQueue}
 	other.Topic = newTopic(gateOpen, ofBothApps, ofOtherApp)
 	other.Topic.Subscribers = append(other.Topic.Subscribers, newTopic(gateStruck, mistaken).Subscribers...)
@@ -274,13 +238,9 @@ func newOtherPlan(p *plan) *plan {
 	return other
 }
 
-// newRivalPlan returns an app whose only subscriber belongs to the other app,
-// or nil if the libraries lack its options.
+// newRivalPlan returns an app whose only subscriber belongs to the other app.
 func newRivalPlan(p *plan) *plan {
-	if !mistaken["mistaken"].isAvailable() {
-		return nil
-	}
-	rival := &plan{Name: "rival", App: appOptions(fields{"name": "rival"}), Tasks: []*task{}, Topic: newTopic(gateOpen, mistaken)}
+	rival := &plan{Name: "rival", App: fields{"name": "rival"}, Tasks: []*task{}, Topic: newTopic(gateOpen, mistaken)}
 	rival.Worker = fields{"concurrency": 1, "lease": p.Worker["lease"], "grace": p.Worker["grace"], "queues": topicName}
 	return rival
 }

@@ -131,9 +131,9 @@ func (r request) ack() error {
 	if err != nil {
 		return err
 	}
-	// If the port is short of memory, skip the receive but still apply the
-	// acks.
-	if body.Next == nil || r.RoomForAnswer() != nil {
+	// If the worker may get no jobs, or the port is short of memory, skip the
+	// receive but still apply the acks.
+	if body.Next == nil || r.isOfOlderWorker() || r.RoomForAnswer() != nil {
 		return r.replySettled(r.Caller.AckResults(ctx, r.topic, jobs))
 	}
 	return r.ackAndReceive(ctx, jobs, body.Next)

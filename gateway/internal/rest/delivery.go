@@ -46,12 +46,11 @@ type terms struct {
 	Suspect     bool   `json:"suspect,omitempty"`
 	Workflow    string `json:"workflow,omitempty"`
 	History     bool   `json:"history,omitempty"`
-	KeepsPlace  bool   `json:"keeps_place,omitempty"`
 	MayWait     bool   `json:"may_wait,omitempty"`
 }
 
 func termsOf(d *client.Delivery) terms {
-	return terms{d.Lease.Milliseconds(), d.MaxAttempts, d.Failures(), d.Suspect, d.Workflow(), d.KeepsHistory(), unexported.Of(d).KeepsPlace(), d.MayWait()}
+	return terms{d.Lease.Milliseconds(), d.MaxAttempts, d.Failures(), d.Suspect, d.Workflow(), d.KeepsHistory(), d.MayWait()}
 }
 
 // lastFields are the fields that follow the headers in a delivery's JSON. They

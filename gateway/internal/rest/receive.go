@@ -76,6 +76,9 @@ func (r request) receiveAndReply(ctx context.Context, o client.ReceiveOptions, c
 func (r request) receiveOptions(query url.Values) (o client.ReceiveOptions, err error) {
 	o = client.ReceiveOptions{Group: query.Get("group"), Max: 1, ID: r.Header.Get(idHeader), Worker: query.Get("worker")}
 	o.WorkflowLevel = r.workflowLevel()
+	if r.isOfOlderWorker() {
+		return o, service.Invalid(wire.TextOlderWorker)
+	}
 	if wire.CheckWorkerName(o.Worker) != nil {
 		return o, service.Invalid("worker must have at most %d bytes of UTF-8, without control characters", wire.MaxWorkerLen)
 	}

@@ -27,6 +27,13 @@ func (r request) workflowLevel() wire.WorkflowLevel {
 	return wire.WorkflowLevel(level)
 }
 
+// isOfOlderWorker reports whether the request announces a level that gets no
+// jobs.
+func (r request) isOfOlderWorker() bool {
+	level := r.workflowLevel()
+	return level > wire.LevelPlain && level < wire.LevelFinalFailures
+}
+
 type workflowRequest = workflow.Request[client.Message]
 
 // stepName has the JSON fields that are common to the requests that save a

@@ -20,7 +20,7 @@ func (n *node) call(method, path string, body object) []byte {
 	}
 	url := "http://" + n.HTTPAddr() + "/v1/topics/" + path
 	request := must(http.NewRequestWithContext(n.t.Context(), method, url, bytes.NewReader(content)))
-	request.Header.Set("Mortarmq-Workflows", "4")
+	request.Header.Set("Mortarmq-Workflows", "5")
 	request.Header.Set("Mortarmq-Worker-Version", "v2")
 	response := must(http.DefaultClient.Do(request))
 	defer response.Body.Close()

@@ -42,7 +42,7 @@ const (
 	replayProceeds                               // runs skip the replay check until one of them moves the place
 	replayProceedsIfHeld                         // an operator has let it proceed while it was running
 	replayHasFacts                               // only a worker that honours the facts of steps gets the job; since version 9
-	replayFinalFailures                          // only a worker that replays each caught failure gets the job; since version 12
+	replayFinalFailures                          // a leader of 0.12.0 withholds the job from workers of level 4; since version 12
 )
 
 func (r replayState) has(mark replayMarks) bool { return r.marks&mark != 0 }
@@ -310,12 +310,8 @@ func (t *tables) workerLevel(job op.Origin) wire.WorkflowLevel {
 	if t.checked > 0 {
 		w, _ = t.workflow(job)
 	}
-	isChecked := w.replay.has(replayChecked)
-	switch {
-	case isChecked && w.replay.has(replayFinalFailures):
+	if w.replay.has(replayChecked) || t.notes.Len() > 0 && t.isFlagged(job, flagNeedsNewerWorker) {
 		return wire.LevelFinalFailures
-	case isChecked || t.notes.Len() > 0 && t.isFlagged(job, flagNeedsNewerWorker):
-		return wire.LevelChecks
 	}
 	return wire.LevelPlain
 }

@@ -21,9 +21,9 @@ type WorkflowView struct {
 	User        uint32
 	LastOrder   uint32 // the highest order number that one of its calls has
 
-	Checked       bool // only a worker of wire.LevelChecks may get it
+	Checked       bool // only a worker of wire.LevelFinalFailures may get it
 	HasFacts      bool // it has saved facts, a question or the start of a step, and is also checked
-	FinalFailures bool // only a worker of wire.LevelFinalFailures may get it, and it is also checked
+	FinalFailures bool // a run that makes each caught failure final has saved a call, so it is also checked
 }
 
 func (t *tables) workflow(job op.Origin) (workflow, bool) {
@@ -82,7 +82,7 @@ type NotesView struct {
 	// GaveUp says that the handler has thrown a failure that is saved as final,
 	// so that a plain retry would fail in the same way.
 	GaveUp           bool
-	NeedsNewerWorker bool // only a worker of wire.LevelChecks may get the job
+	NeedsNewerWorker bool // only a worker of wire.LevelFinalFailures may get the job
 	Restarts         uint32
 	Arguments        op.Sequence // the record in op.StepsPartition with the arguments that a restart has given it, or 0
 }

@@ -380,7 +380,7 @@ func (m *workflowWatch) checkBranchAnswer(j *workflowJob, s *workflowStep, told 
 }
 
 // checkOlderWorker checks a delivery to a receive without
-// wire.LevelChecks. Such an older worker must not get a job whose
+// wire.LevelFinalFailures. Such an older worker must not get a job whose
 // steps it would misread.
 func (m *workflowWatch) checkOlderWorker(x wire.Receipt) {
 	j := m.jobOf(x)

@@ -5,7 +5,6 @@ package actor
 // patches. It also checks jobs that are held because their replay diverged.
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/mortarmq/mortarmq/node/machine"
@@ -24,7 +23,6 @@ type jobReplay struct {
 	patches      []savedPatch
 	lastOrder    uint32
 	checkedSince op.DeliveryID // the delivery that restricted the job to workers that check replays
-	finalSince   op.DeliveryID // the delivery that restricted the job to workers of level 5, until it restarts
 	mayBeChecked bool          // a request has asked to restrict the job to workers that check replays
 
 	holds          uint32
@@ -119,9 +117,6 @@ func (m *workflowWatch) followPlace(v machine.View, j *workflowJob, before stepP
 	}
 	if c.Checked && place != nil && !w.Checked && !res.Cancelled {
 		m.fail(PropertyPlaceKept, j, "the checked op %v does not mark it", c.Action)
-	}
-	if c.FinalFailures && place != nil && !res.Cancelled {
-		j.finalSince = cmp.Or(j.finalSince, c.Delivery)
 	}
 	if len(c.Facts) == 0 || !res.StepRecord.Present || res.Cancelled {
 		return
@@ -267,7 +262,7 @@ func (m *workflowWatch) checkReplay(v machine.View, j *workflowJob) {
 }
 
 // checkUncheckingWorker checks a delivery to a receive without
-// wire.LevelChecks. Such a worker must not get a job that is restricted
+// wire.LevelFinalFailures. Such a worker must not get a job that is restricted
 // to workers that check replays.
 func (m *workflowWatch) checkUncheckingWorker(x wire.Receipt) {
 	j := m.jobOf(x)
@@ -276,18 +271,5 @@ func (m *workflowWatch) checkUncheckingWorker(x wire.Receipt) {
 	}
 	if op.DeliveryID(x.DeliveryID) > j.checkedSince {
 		m.fail(PropertyPlaceKept, j, "it is checked, and a worker that cannot check gets delivery %x", x.DeliveryID)
-	}
-}
-
-// checkBelowLevelFive checks a delivery to a worker below
-// wire.LevelFinalFailures. It must not get a job in which a worker of that
-// level has saved a call.
-func (m *workflowWatch) checkBelowLevelFive(x wire.Receipt) {
-	j := m.jobOf(x)
-	if j == nil || j.finalSince == 0 || !m.judges(PropertyPlaceKept, "a workflow of level 5 stays with workers of that level") {
-		return
-	}
-	if op.DeliveryID(x.DeliveryID) > j.finalSince {
-		m.fail(PropertyPlaceKept, j, "a worker of level 5 has saved a call, and an older one gets delivery %x", x.DeliveryID)
 	}
 }

@@ -148,7 +148,7 @@ func (k *workflowWorker) receive(queue string) {
 		options.Max = 1 + k.rand.Intn(8)
 	}
 	if !k.spec.On("older") {
-		options.WorkflowLevel = wire.LevelChecks
+		options.WorkflowLevel = wire.LevelFinalFailures
 	}
 	if k.checks() {
 		k.announceChecks(options)
@@ -163,9 +163,6 @@ func (k *workflowWorker) onReceived(r *core.Received) {
 		if k.spec.On("older") {
 			k.w.workflows.checkOlderWorker(j.Receipt)
 			k.w.workflows.checkUncheckingWorker(j.Receipt)
-		}
-		if !k.checks() {
-			k.w.workflows.checkBelowLevelFive(j.Receipt)
 		}
 		var p workflowProgram
 		isProgram := json.Unmarshal(j.Value, &p) == nil

@@ -63,7 +63,7 @@ func TestRerunAfterRestart(t *testing.T) {
 	id := strings.TrimSpace(b.exec("1\n", "pub q --print-ids").out)
 	w := b.newWorker()
 	changeWorkflow(t, w, w.take("q", 1)[0], workflowRequest{Action: wire.WorkflowRestart, Value: []byte("2")})
-	restarted, err := w.Receive(t.Context(), "q", client.ReceiveOptions{Wait: time.Minute, WorkflowLevel: wire.LevelChecks})
+	restarted, err := w.Receive(t.Context(), "q", client.ReceiveOptions{Wait: time.Minute, WorkflowLevel: wire.LevelFinalFailures})
 	b.check(err)
 	b.check(w.Ack(t.Context(), restarted[0].Receipt))
 

@@ -222,9 +222,6 @@ func (gs *Groups) messageOf(r *receive, part op.PartitionID, d *machine.Delivery
 		m.Flags |= wire.FlagMsgFirstTime
 		m.FirstTime = d.First
 	}
-	if r.Level >= wire.LevelChecks {
-		m.Flags |= wire.FlagMsgKeepsPlace
-	}
 	if d.Attempts > 1 {
 		m.Flags |= wire.FlagMsgRedelivered
 	}
