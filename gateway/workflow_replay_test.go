@@ -147,7 +147,7 @@ func TestHold(t *testing.T) {
 	for range 2 { // the second is a repeat
 		f.diverge("it wanted pay")
 	}
-	f.job(f.id).has("state", "delayed", "suspended", "true", "attempts", "1", "error", "it wanted pay",
+	f.job(f.id).has("state", "suspended", "suspended", "true", "attempts", "1", "error", "it wanted pay",
 		"held.error", "it wanted pay", "held.version", "v2", "held.count", "1")
 	f.do("GET", "/v1/topics/q/jobs?state=suspended", "").has("items.0.held.error", "it wanted pay")
 	f.about("GET", "/history").has("runs.1.outcome", "held", "runs.1.error", "it wanted pay", "runs.1.version", "v2", "runs.1.log", "replayed")

@@ -34,7 +34,7 @@ func TestWorkflowOverHTTP(t *testing.T) {
 		c.post("q/wait", body(`"name": "s", "kind": "set"`)).has("suspended", "true")
 	}
 	save("3").has("items.1.error.name", "UNKNOWN_DELIVERY")
-	c.job(id).has("state", "delayed", "suspended", "true", "workflow", id, "waits_for.name", "s")
+	c.job(id).has("state", "suspended", "suspended", "true", "workflow", id, "waits_for.name", "s")
 	c.do("GET", "/v1/topics/q", "").has("delayed", "1", "suspended", "1")
 	c.do("GET", "/v1/topics/q/jobs?state=suspended", "").has("items.0.job", id)
 	c.post("q/jobs/signal?name=order", `{"signal": "go", "value": "yes", "id": "a"}`).has("job", id, "deduplicated", "false")

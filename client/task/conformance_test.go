@@ -762,8 +762,8 @@ func (w *world) workUntil(e *caseEvent) (state string, result any, cause string)
 			info = must(job.Info(w.t.Context()))
 		}
 		state = info.State
-		if info.Suspended && info.Held == nil && info.WaitsFor.Name == e.WaitsFor {
-			state = api.JobSuspended
+		if state == api.JobSuspended && (info.Held != nil || info.WaitsFor.Name != e.WaitsFor) {
+			state = "suspended elsewhere"
 		}
 		if info.Suspended && info.Held != nil && regexp.MustCompile("(?s)"+e.Error).MatchString(info.Held.Error) {
 			state, info.Error = "held", info.Held.Error

@@ -38,7 +38,7 @@ func TestUnstampedWaitWithoutOrder(t *testing.T) {
 		wantText(t, d.run(func(ctx context.Context) (string, error) {
 			defer func(began time.Time) { took = time.Since(began) }(time.Now()) // on the fake clock
 			return making("a 1 b 2 c 3")(ctx)
-		}), "delayed")
+		}), "suspended")
 		var orders []uint32
 		for _, step := range stepsOf(d.t, d.c, d.job.ID).Items {
 			orders = append(orders, step.Order)

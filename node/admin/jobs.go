@@ -150,9 +150,7 @@ func jobBody(j *inspect.JobInfo, mayRead bool) api.Job {
 	if j.State == wire.JobRunning {
 		b.Due, b.LeaseEnds = "", b.Due
 	}
-	if j.State == wire.JobSuspended { // report it as delayed, because older clients cannot handle an unknown state
-		b.State, b.Suspended = api.JobDelayed, true
-	}
+	b.Suspended = j.State == wire.JobSuspended
 	if !mayRead {
 		return b
 	}

@@ -1069,7 +1069,7 @@ class World(contextlib.ExitStack):
                 return "held" if re.search(error, text) else f"held: {text}", None
             if state == "over_budget" and info.budget:
                 return state, None
-            return "suspended" if info.suspended else info.state, info.waits_for
+            return info.state, info.waits_for
 
         def is_decided() -> bool:
             nonlocal info

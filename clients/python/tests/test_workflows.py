@@ -267,7 +267,7 @@ def test_retry_and_cancel_with_a_broker(app: mortarmq.App, mortarmq_broker: Brok
         until(lambda: queue.info().suspended == 3)
         tree = list(queue.jobs(state="suspended"))
         assert root.info().waits_for == "down"
-        assert {(job.state, job.suspended) for job in tree} == {("delayed", True)}
+        assert {(job.state, job.suspended) for job in tree} == {("suspended", True)}
         root.cancel()
         assert [queue.job(job.id).wait().state for job in tree] == ["cancelled"] * 3
 

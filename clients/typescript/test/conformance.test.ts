@@ -46,7 +46,7 @@ const listedErrors: Words = {
 
 const camelCase = (name: string) =>
   name.replaceAll(/_(.)/g, (_, letter: string) => letter.toUpperCase());
-const stateOf = (info: JobInfo) => (info.held ? "held" : info.suspended ? "suspended" : info.state);
+const stateOf = (info: JobInfo) => (info.held ? "held" : info.state);
 
 function schemaOf(kinds: string[], isNullable = false): z.ZodType<Order, Order> {
   const [first, ...others] = kinds.map((kind) => orderSchema.extend({ type: z.literal(kind) }));

@@ -387,7 +387,7 @@ func (s *shop) waitingAtGates() map[string]bool {
 func (s *shop) checkOthersKeepTheirJobs() {
 	states := map[string]string{
 		"order": api.JobDone, "receipt": api.JobDone, "payout": api.JobDone, "summary": api.JobDone, "audit": api.JobDone,
-		"reminder": api.JobDelayed, "sleeper": api.JobDelayed, "failure": api.JobDead, "billing": api.JobDead, "invoice": api.JobDead,
+		"reminder": api.JobDelayed, "sleeper": api.JobSuspended, "failure": api.JobDead, "billing": api.JobDead, "invoice": api.JobDead,
 	}
 	for _, e := range s.knownJobs() {
 		c, role := parseLabel(e.Label)

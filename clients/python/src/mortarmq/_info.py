@@ -9,12 +9,19 @@ from typing import Any, Literal
 from ._values import JSON, Priority, Value, read_time
 
 State = Literal[
-    "delayed", "ready", "blocked", "running", "retrying", "done", "dead", "cancelled", "forgotten"
+    "delayed",
+    "ready",
+    "blocked",
+    "running",
+    "retrying",
+    "suspended",
+    "done",
+    "dead",
+    "cancelled",
+    "forgotten",
 ]
-#: "suspended" is not added to `State`, because programs may match on `State` exhaustively.
-type StateOrSuspended = State | Literal["suspended"]
 #: The states by which jobs can be selected. "held" and "diverged" both select diverged workflows.
-type StateFilter = StateOrSuspended | Literal["held", "diverged"]
+type StateFilter = State | Literal["held", "diverged"]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -104,7 +111,7 @@ class JobInfo:
 
     @property
     def suspended(self) -> bool:
-        """Whether the job is a workflow that is waiting. Its `state` is then "delayed"."""
+        """Whether the job is a workflow that is waiting. Its `state` is then "suspended"."""
         return bool(self.raw.get("suspended"))
 
     @property

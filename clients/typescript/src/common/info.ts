@@ -8,6 +8,7 @@ export type JobState =
   | "blocked"
   | "running"
   | "retrying"
+  | "suspended"
   | "done"
   | "dead"
   | "cancelled"

@@ -76,10 +76,8 @@ export interface JobFilter extends Selection {
   count?: number;
 }
 
-/**
- * Selects suspended or diverged (`held`) workflows, which a filter for the state `delayed` omits.
- */
-type SuspendedFilter = Omit<JobFilter, "state"> & { state: "suspended" | "held" | "diverged" };
+/** Selects diverged (`held`) workflows, whatever their state. */
+type HeldFilter = Omit<JobFilter, "state"> & { state: "held" | "diverged" };
 
 interface WireQueue extends Pick<
   QueueInfo,
@@ -272,7 +270,7 @@ export class Queue<T = unknown, R = unknown> {
    *
    * @param filter - A job must match all of its fields.
    */
-  async *jobs(filter: JobFilter | SuspendedFilter = {}): AsyncGenerator<JobInfo<T, R>> {
+  async *jobs(filter: JobFilter | HeldFilter = {}): AsyncGenerator<JobInfo<T, R>> {
     let after: string | undefined;
     do {
       const page = await this.#transport.call<{ items: WireJob[]; next?: string }>(
@@ -346,7 +344,7 @@ export class Queue<T = unknown, R = unknown> {
    *
    * @param filter - A job must match all of its fields, such as `{ task: "mail.welcome" }`.
    */
-  async cancelJobs(filter: JobFilter | SuspendedFilter): Promise<number> {
+  async cancelJobs(filter: JobFilter | HeldFilter): Promise<number> {
     return this.#changeJobs("DELETE", "/jobs", filter);
   }
 

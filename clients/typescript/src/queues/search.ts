@@ -23,7 +23,7 @@ export interface Selection {
 }
 
 export interface SearchFilter extends Selection {
-  state?: Exclude<JobState, "forgotten"> | "suspended" | "held" | "diverged";
+  state?: Exclude<JobState, "forgotten"> | "held" | "diverged";
   task?: string;
   key?: string;
   name?: string;

@@ -18,7 +18,7 @@ export interface RecordedJob {
   args: Record<string, unknown>;
   options: TaskCall["options"];
   /** A `held` job is a workflow whose replay has diverged. The next `drain` runs it again. */
-  state: JobState | "suspended" | "held";
+  state: JobState | "held";
   attempts: number;
   /** The last progress value that the handler has reported. */
   progress?: unknown;
@@ -90,6 +90,6 @@ export interface RecordedEvent {
 }
 
 export const reportedState = ({ state }: RecordedJob): JobState =>
-  state === "suspended" || state === "held" ? "delayed" : state;
+  state === "held" ? "suspended" : state;
 
 export const isLiving = (job: RecordedJob): boolean => !hasEnded({ state: reportedState(job) });

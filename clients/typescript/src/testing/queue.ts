@@ -219,5 +219,5 @@ function toDeadLetter(job: WireJob): object {
 
 function hasState(job: WireJob, state: unknown): boolean {
   if (state === "held" || state === "diverged") return Boolean(job.held);
-  return state === (job.suspended ? "suspended" : job.state);
+  return state === job.state;
 }

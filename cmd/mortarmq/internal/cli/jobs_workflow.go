@@ -56,13 +56,10 @@ type shownStep struct {
 }
 
 // shownState returns the job's state as the commands print it and as --state
-// selects it. Unlike j.State, it can also be "held" or "suspended".
+// selects it. Unlike j.State, it can also be "held".
 func shownState(j *api.Job) string {
 	if j.Held != nil && j.State != api.JobRunning {
 		return api.JobHeld
-	}
-	if j.Suspended {
-		return api.JobSuspended
 	}
 	return j.State
 }

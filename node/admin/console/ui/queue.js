@@ -228,13 +228,13 @@ async function blockingJob(topic, group, g, wanted) {
   /** @type {Job} */
   const job = await get(`${queuePath(topic)}/jobs/${items[0].blocking_job}`, { group: group || undefined });
   // It is normal for jobs with one key to wait for each other, so say nothing about a healthy job.
-  if (!job.error && job.state !== "delayed") return undefined;
+  if (!job.error && !["delayed", "suspended"].includes(job.state)) return undefined;
   const blocks = [blocker(topic, group, job.job), job.key && [" The key is ", inline(job.key, job.key_encoding), "."]];
   if (job.held) return h("p", { class: "why" }, blocks, " It has diverged.");
   return h("p", { class: "why" }, blocks,
     job.error
       ? [` Its attempt ${job.attempts - Number(job.state === "running")} has failed: `, h("code", { class: "alarm" }, job.error_summary ?? job.error)]
-      : ` It is ${job.suspended ? "suspended" : "delayed"}.`);
+      : ` It is ${job.state}.`);
 }
 
 /**

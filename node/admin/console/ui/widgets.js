@@ -74,12 +74,11 @@ const tones = {
 };
 
 /**
- * Returns a job's state as the job lists filter by it, which includes "held" and "suspended".
+ * Returns a job's state as the job lists filter by it, which includes "held".
  * @param {Job} j
  */
 export function stateOf(j) {
-  if (j.held && j.state !== "running") return "held";
-  return j.suspended ? "suspended" : j.state;
+  return j.held && j.state !== "running" ? "held" : j.state;
 }
 
 /**

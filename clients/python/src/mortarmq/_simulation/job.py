@@ -10,7 +10,7 @@ from functools import cached_property
 from typing import Protocol
 
 from .._durations import seconds
-from .._info import StateOrSuspended
+from .._info import State
 from .._job import Diverged
 from .._queues.held import HeldJob
 from .._registry import Registry
@@ -129,7 +129,7 @@ class SimulatedJob(FakeJob):
         self.due = min(self.due, self._broker.skipped)
         super().retry(skip_failed, from_step)
 
-    def _end(self, state: StateOrSuspended, reason: str = "") -> None:
+    def _end(self, state: State, reason: str = "") -> None:
         self.tell(f"is dead: {self._summary()}" if state == "dead" else f"is {state}")
         super()._end(state, reason)
 

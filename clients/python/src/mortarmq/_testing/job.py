@@ -16,7 +16,7 @@ from urllib.parse import parse_qsl, unquote
 from .._declared import declare_task
 from .._durations import seconds
 from .._errors import MortarMQError
-from .._info import StateOrSuspended
+from .._info import State
 from .._job import Decline, Diverged, Reject, RetryLater, StepFailed, deciding_error
 from .._limits import VALUE_BYTES_MAX
 from .._loop import block_on, log, run_now
@@ -107,7 +107,7 @@ class RecordedJob:
         self._lateness = (
             max(now - read_time(line["at"]), timedelta()) if "at" in line else timedelta()
         )
-        self.state: StateOrSuspended = "delayed" if self.delay else "ready"
+        self.state: State = "delayed" if self.delay else "ready"
         self.attempts = 0
         """How often the job has started. Resuming after a wait does not count as a start."""
         self.error: Exception | None = None
@@ -248,11 +248,11 @@ class FakeJob(RecordedJob):
         return FakeJob(self._app, queue, line, self._store)
 
     @property
-    def state(self) -> StateOrSuspended:
+    def state(self) -> State:
         return self._state
 
     @state.setter
-    def state(self, state: StateOrSuspended) -> None:
+    def state(self, state: State) -> None:
         self._state = state
         if self.on_change:
             self.on_change(self)
@@ -428,7 +428,7 @@ class FakeJob(RecordedJob):
         if self.state not in ("running", "done", "cancelled"):
             self._end("cancelled", "cancelled")
 
-    def _end(self, state: StateOrSuspended, reason: str = "") -> None:
+    def _end(self, state: State, reason: str = "") -> None:
         self.state, self._reason, self.held = state, reason, False
         if isinstance(self.parent, FakeJob):
             self.parent.workflow.close_overdue_waits(self.clock.skipped)
@@ -476,11 +476,11 @@ class FakeJob(RecordedJob):
         if self.state == "running":
             raw["progress"] = self.progress
         if self.waits_for:
-            raw |= {"state": "delayed", "suspended": True, "waits_for": {"name": self.waits_for}}
+            raw |= {"suspended": True, "waits_for": {"name": self.waits_for}}
             if any(step["kind"] == "set" for step in self._steps.waiting):
                 raw["children"] = self._steps.count_children(self._steps.waiting)
         if self.held:
-            raw |= {"state": "delayed", "suspended": True, "held": {"error": str(self.error)}}
+            raw |= {"state": "suspended", "suspended": True, "held": {"error": str(self.error)}}
         if self._is_workflow or self.hooks:
             raw |= {"workflow": self._workflow_id, "restarts": self._steps.restarts}
         if self.successor:

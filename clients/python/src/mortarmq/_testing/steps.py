@@ -10,7 +10,7 @@ from typing import Protocol
 
 from .._durations import seconds
 from .._errors import ConflictError, error_of
-from .._info import StateOrSuspended
+from .._info import State
 from .._limits import SMALL_VALUE_BYTES_MAX, STEPS_MAX
 from .._values import JSON, read_time, to_json
 from .stream import RecordedStream
@@ -47,7 +47,7 @@ def refused_retry(why: str) -> Exception:
 
 
 class _Child(Protocol):
-    state: StateOrSuspended
+    state: State
     ended_at: int
 
     def has_ended(self) -> bool: ...
