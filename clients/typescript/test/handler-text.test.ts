@@ -18,6 +18,7 @@ const api = {
   update: () => ({ set: one }),
   connect: () => ({ query: one, close() {} }),
   stream: Readable.from,
+  pool: (items: number[]) => ({ map: (run: () => unknown) => Promise.all(items.map(run)) }),
 };
 
 const arrow = (body: string) => `async (args, job) => { ${body} }`;
@@ -68,9 +69,16 @@ for (const [build, [wrap, options]] of Object.entries(builds)) {
     assert.deepEqual(await misjudged(unawaited, /lacks an await/), []);
     assert.equal(effects, 0);
   });
+
+  test(`the error names the call that lacks an await: ${build}`, async () => {
+    await assert.rejects(run(unawaited["a function"]!), /of ask\("approve"\) as its result/);
+    await assert.rejects(run(unawaited.dropped!), /drops the promise of wait\("cool"\)/);
+    await assert.rejects(run(unawaited["a dropped group"]!), /promise of step\("a"\)/);
+    await assert.rejects(run(unawaited.filter!), /filter does not await step\(\.\.\.\)/);
+  });
 }
 
-test("only a sure change holds a workflow that began before the change was found", async () => {
+test("only a sure change stops a workflow that began before its handler was checked", async () => {
   const wakeWith = async (body: string) => {
     const app = new App({ logger: quiet });
     const task = app.task("main", {});
@@ -89,6 +97,8 @@ test("only a sure change holds a workflow that began before the change was found
   const untaken = `let state = "done";
     await job.step("check", () => { if (args?.isLate) state = "late" }); return state`;
   assert.equal(await wakeWith(untaken), "done");
+  const group = `Promise.all([job.step("a", () => 1)]); return job.step("b", () => "done")`;
+  assert.equal(await wakeWith(group), "done");
   await assert.rejects(wakeWith(lossy["its input"]!), /has changed its outer variable "lines"/);
 });
 

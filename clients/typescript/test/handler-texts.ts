@@ -167,6 +167,47 @@ export const correct: Record<string, string> = {
   "has another variable called job": `await job.step("a", api.id);
     for (const job of [{ call: () => true }]) if (job.call()) return "called"`,
   "awaits the forEach of a stream": `await api.stream(["a"]).forEach(async (id) => { await job.step(id, api.id) })`,
+  "logs a promise": `const id = job.step("a", api.id), line = \`began \${id}\`;
+    logger.info(line); logger.debug(\`still \${id}\`, "is " + id, JSON.stringify({ id })); return \`order \${await id}\``,
+  "gives a promise to a tag": `const id = job.step("a", api.id), sql = (_, ...values) => Promise.all(values);
+    return sql\`select \${id}\``,
+  "prints what has replaced a promise": `let id = job.step("a", api.id); id = await id; return \`order \${id}\``,
+  "keeps promises in an object": `const all = { id: job.step("a", api.id) }; return JSON.stringify({ id: await all.id })`,
+  "awaits a map too early": `const steps = await [1, 2].map((n) => job.step("a" + n, api.id));
+    await Promise.all(steps); await Promise.all(await [1, 2].map(async (n) => { await job.step("b" + n, api.id) }))`,
+  "awaits the items of a map": `for (const step of [1, 2].map((n) => job.step("a" + n, api.id))) await step`,
+  "awaits a group later": `const group = Promise.all([job.step("a", api.id), ...[1].map((n) => job.wait("w" + n, "1h"))]);
+    await job.step("b", api.id); await group`,
+  "only observes a group": `const a = job.step("a", api.id), b = job.step("b", api.id);
+    void Promise.allSettled([a, b]); return await a + await b`,
+  "counts a group down": `const { promise, resolve, reject } = Promise.withResolvers(); let left = 2;
+    [1, 2].map(async (n) => { try { await job.step("a" + n, api.id); if (--left === 0) resolve() } catch (error) { reject(error) } });
+    await promise`,
+  "awaits the map of a library": `const each = api.pool([1, 2]);
+    await each.map(async (n) => { await job.step("a" + n, api.id) })`,
+  "searches streams": `const isWanted = async (id) => await job.step(id, api.id);
+    for (const rows of [api.stream(["a"])]) if (!await rows.some(isWanted)) throw new Error("none");
+    return api.stream(["b"]).filter(isWanted).toArray()`,
+  "filters by results": `const flags = await Promise.all([1, 2].map(async (n) => await job.step("a" + n, api.id)));
+    return [1, 2].filter((_, i) => flags[i])`,
+  "awaits its own functions": `const check = (n) => job.step("a" + n, api.id); function pause() { return job.wait("w", "1h") }
+    if (await check(1)) await pause(); const later = check(2); if (later) await later`,
+  "has a function that may make no call": `const load = (n) => n > 1 ? job.step("a" + n, api.id) : undefined;
+    const first = load(1); if (first) await first; if (load(0)) return; return await (load(2) ?? 0)`,
+  "falls back on a value": `const load = () => args.never ? undefined : job.step("a", api.id); return await (load() ?? 0)`,
+  "begins a shared wait early": `let wait; function pause() { wait ??= job.wait("w", "1h"); return wait }
+    pause(); await job.step("a", api.id); await pause()`,
+  "awaits an assignment": `let wait; await (wait = job.wait("w", "1h"))`,
+
+  // These leave calls in the background.
+  "drops steps": `job.step("a", api.id); [1, 2].map((n) => job.step("b" + n, api.id)); await job.step("c", api.id)`,
+  "chains to waits in the background": `void job.wait("remind", "1h").then(() => logger.info("late"));
+    void job.waitForSignal("stop").catch(logger.error); await job.wait("pause", "2h")`,
+  "chains to a group in the background": `void Promise.all([1, 2].map((n) => job.step("a" + n, api.id))).catch(logger.error);
+    await job.wait("pause", "1h")`,
+  "listens in the background": `let isStopped = false;
+    async function listen() { await job.waitForSignal("stop"); isStopped = true }
+    void listen(); await job.wait("pause", "1h"); return isStopped`,
 };
 
 /** Handlers that lose a change in a replay. */
@@ -235,4 +276,29 @@ export const unawaited: Record<string, string> = {
   "forEach after a step": `(await job.step("list", () => [1, 2])).filter((n) => n > 0)
     .forEach(async (n) => await job.step("charge-" + n, effect))`,
   "an awaited forEach": `await [1, 2].map(String).forEach(async (n) => await job.step(n, effect))`,
+  "a template": `const id = job.step("a", api.id); await job.step("mail", () => effect(\`order \${id}\`))`,
+  "a template in a variable": `const text = \`order \${job.step("a", api.id)}\`; logger.info(text); await job.step("mail", () => effect(text))`,
+  JSON: `const id = job.step("a", api.id); await job.step("mail", () => effect(JSON.stringify({ ids: [id] })))`,
+  "a dropped group": `Promise.all([job.step("a", effect), job.step("b", effect)]); await job.step("done", effect)`,
+  "a dropped group of a map": `const steps = [1, 2].map((n) => job.step("a" + n, effect));
+    Promise.all(steps); await job.step("done", effect)`,
+  "an unused group": `const all = Promise.allSettled([...[1].map((n) => job.step("a" + n, effect))]); await job.step("done", effect)`,
+  "an awaited map": `const all = await [1, 2].map((n) => job.step("a" + n, effect)); await job.step("done", effect); return all.length`,
+  "an awaited map of arguments": `await job.step("a", effect); const { items } = args;
+    await items.map(async (n) => { await job.step("a" + n, effect) })`,
+  "an awaited map of a result": `const order = await job.step("load", () => ({ lines: [1] }));
+    await order.lines.map(async (n) => { await api.save(job, n) })`,
+  "a dropped map": `api.rows?.map(async (n) => { await job.step("a" + n, effect) }); await job.step("done", effect)`,
+  filter: `return [1, 2].filter(async (n) => await job.step("a" + n, effect))`,
+  "every, without async": `const ids = [1, 2]; if (await ids.every((n) => job.ask("a" + n, n))) await job.step("pay", effect)`,
+  "some, of anything": `if (Array.of(1).some(async (n) => await job.ask("a" + n, n))) await job.step("pay", effect)`,
+  "find, with a function": `async function isFree(n) { return (await job.step("a" + n, effect)) > 1 } return [1, 2].find(isFree)`,
+  "forEach, with a function": `const charge = async (n) => { await job.step("a" + n, effect) }; [1, 2].forEach(charge)`,
+  "a function": `const approve = () => job.ask("approve", 1); if (approve()) await job.step("pay", effect)`,
+  "a function, awaited only once": `function approve(who) { const answer = job.ask(who, 1); return answer }
+    if (approve("anna")) await job.step("pay", effect); await approve("bert")`,
+  "a function for large amounts": `function approve(sum) { if (sum < 5) return true; return job.ask("approve", sum) }
+    const ok = approve(9); if (ok) await job.step("pay", effect)`,
+  "an async function": `const approve = async () => (await job.ask("approve", 1)) === "yes"; if (approve()) await job.step("pay", effect)`,
+  "a function that waits": `const cool = () => job.wait("cool", "1d"); cool(); await job.step("pay", effect)`,
 };

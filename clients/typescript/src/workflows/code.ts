@@ -212,3 +212,20 @@ export function isLog(node: Node): boolean {
     isDropped(result) || (isFunction(resultOf(result).parent) && calleeOf(node) !== "Math.log")
   );
 }
+
+/** Returns the identifiers that read a variable. */
+export const readsOf = ({ mentions }: Variable): Node[] =>
+  mentions.filter((mention) => !writerOf(mention));
+
+/** Returns the expressions that stand for `func`: itself, and the reads of its name. */
+export function usesOf({ variables }: Code, func: Node): Node[] {
+  const named = variables.values().find((variable) => variable.func === func);
+  const isFixed = named && named.mentions.filter(writerOf).every(({ end }) => end <= func.start);
+  return isFixed ? [func, ...readsOf(named)] : [func];
+}
+
+/** Returns the call that invokes `node`, if there is one. */
+export const invocationOf = (node: Node): Node | undefined =>
+  node.parent.type === "CallExpression" && node.parent.callee === node ? node.parent : undefined;
+
+export const isAwaited = (node: Node): boolean => resultOf(node).parent.type === "AwaitExpression";
