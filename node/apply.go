@@ -290,8 +290,8 @@ func (n *Node) storeTrim() {
 	}
 	if o.HasHoles() {
 		n.store.AddHoles(o.Topic, o.Partition, format.SparseSegment{Gap: o.Gap(), Holes: o.Holes()})
-	} else if o.Removes() && n.view.ErasedHoles() != "" {
-		n.store.AddHoles(o.Topic, o.Partition, format.SparseSegment{Gap: o.Erasure.Segment, Holes: n.view.ErasedHoles()})
+	} else if o.Removes() && n.view.Erasures().ErasedHoles() != "" {
+		n.store.AddHoles(o.Topic, o.Partition, format.SparseSegment{Gap: o.Erasure.Segment, Holes: n.view.Erasures().ErasedHoles()})
 	}
 	// When the partition's first sequence has moved past a gap (a range that
 	// retention removed earlier), the store can also cut up to the end of that

@@ -99,7 +99,7 @@ func restored(t *testing.T, dir string, o backup.RestoreOptions, digest any, ver
 	view := h.node.view
 	for topic, ok := view.NextTopic(0); ok; topic, ok = view.NextTopic(topic.ID) {
 		for p := range op.PartitionID(topic.Partitions) {
-			for seq := view.FirstSeq(topic.ID, p); seq <= view.LastSeq(topic.ID, p); seq = view.NextKept(topic.ID, p, seq+1) {
+			for seq := view.FirstSeq(topic.ID, p); seq <= view.LastSeq(topic.ID, p); seq = view.Retention().NextKept(topic.ID, p, seq+1) {
 				h.until("a record", func() bool {
 					_, found := broker{h.node}.Record(topic.ID, p, seq)
 					return found == session.LookupHit

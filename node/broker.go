@@ -32,7 +32,7 @@ func (b broker) Propose(o *op.Op, ref session.Ref) wire.Code {
 	if code := b.Refusing(); code != wire.CodeOK {
 		return code
 	}
-	if n.view.HasErasures() && !b.dropErasedContent(o) {
+	if n.view.Erasures().Any() && !b.dropErasedContent(o) {
 		return wire.CodeUnknownDelivery
 	}
 	charged := b.writeOf(o)

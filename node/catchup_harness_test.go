@@ -172,7 +172,7 @@ func (c *lagging) caughtUp() {
 	view := c.serving().view
 	for topic, ok := view.NextTopic(0); ok; topic, ok = view.NextTopic(topic.ID) {
 		for p := range op.PartitionID(topic.Partitions) {
-			for seq := view.FirstSeq(topic.ID, p); seq <= view.LastSeq(topic.ID, p); seq = view.NextKept(topic.ID, p, seq+1) {
+			for seq := view.FirstSeq(topic.ID, p); seq <= view.LastSeq(topic.ID, p); seq = view.Retention().NextKept(topic.ID, p, seq+1) {
 				if c.value(c.late, topic.ID, p, seq) != c.value(c.other, topic.ID, p, seq) {
 					c.t.Fatalf("%s/%d differs at %d", topic.Name, p, seq)
 				}

@@ -129,7 +129,7 @@ func (d *downtime) proposeRestore(n *Node) {
 // must also precede the join of any group member, whose deferred messages they
 // would move.
 func (d *downtime) propose(n *Node) {
-	if d.epoch != n.epoch || !n.view.HasDueTimes() {
+	if d.epoch != n.epoch || !n.view.Delays().HasDueTimes() {
 		return
 	}
 
@@ -150,8 +150,8 @@ func (d *downtime) propose(n *Node) {
 	if !n.cluster.IsOnlyVoter() && !d.unknown {
 		return
 	}
-	now := n.replica.LogTime(n.now.Mono) + n.view.Downtime() + op.LogMillis(millis)
-	for o := range n.view.Retimes(now, uint64(n.now.Wall)) {
+	now := n.replica.LogTime(n.now.Mono) + n.view.Delays().Downtime() + op.LogMillis(millis)
+	for o := range n.view.Delays().Retimes(now, uint64(n.now.Wall)) {
 		if !n.proposeOwn(&o) {
 			return
 		}

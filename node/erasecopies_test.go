@@ -58,7 +58,7 @@ func rejectErasedEvent(f *flows, after clock.Duration) {
 
 	r := inspect.ReceiptOfKey([16]byte{1}, []byte(personal), []string{"log"})
 	answerTo(f, operator.Erase{Receipt: r})
-	f.until("the removal", func() bool { return f.node.view.LastRemoved() != 0 })
+	f.until("the removal", func() bool { return f.node.view.Erasures().LastRemoved() != 0 })
 	f.pass(after)
 	late := nackOf(&events[1], wire.NackReject)
 	subscriber.send(late.Append(nil))

@@ -162,7 +162,7 @@ func TestEraseJobWithOldHook(t *testing.T) {
 	f.pass(5 * clock.Second)
 	v := f.node.machine.View()
 	kids, _ := v.TopicByName([]byte("kids"))
-	f.equal(v.IsKept(kids.ID, op.PartitionID(hook.id.Partition), op.Sequence(hook.id.Sequence)), false)
+	f.equal(v.Erasures().IsKept(kids.ID, op.PartitionID(hook.id.Partition), op.Sequence(hook.id.Sequence)), false)
 
 	r := inspect.ReceiptOfJob([16]byte{1}, "q", dead.id.String())
 	answerTo(f, operator.Erase{Receipt: r})

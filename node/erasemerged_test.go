@@ -68,7 +68,7 @@ func TestEraseMergedJob(t *testing.T) {
 				f.equal(plan.Refusal, refusal.Message)
 				f.equal(plan.RefusalCode, refusal.Code.String())
 			}
-			f.equal(f.node.view.HasErasures(), false)
+			f.equal(f.node.view.Erasures().Any(), false)
 			f.equal(f.finish(job, "1"), wire.CodeOK)
 			answerTo(f, operator.Erase{Receipt: r})
 			f.awaitErasure(r)
@@ -89,7 +89,7 @@ func TestEraseMergedJobProceeds(t *testing.T) {
 		f.equal(f.try(f.rebuild(c.second, 0, wire.Headers(nil).WithHandlerKey([]byte("cust-17"), 0))).Code, wire.CodeOK)
 		answerTo(f, operator.Erase{Receipt: r, AcceptLoss: c.acceptLoss})
 		f.awaitErasure(r)
-		f.equal(f.node.view.Names().Jobs == 0, c.isErased)
+		f.equal(f.node.view.Names().Counts().Jobs == 0, c.isErased)
 	}
 }
 
@@ -104,5 +104,5 @@ func TestEraseBehindMergedPublish(t *testing.T) {
 	f.until("the proposal", func() bool { return f.node.Pending() > 0 })
 	refusal := f.ask(query.New(operator.Erase{Receipt: erasureOfCustomer()}))
 	f.contains(refusal.Message, "a job that the erasure would cancel")
-	f.equal(f.node.view.HasErasures(), false)
+	f.equal(f.node.view.Erasures().Any(), false)
 }

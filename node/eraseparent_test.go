@@ -56,7 +56,7 @@ func (f *flows) forgetJobs() {
 	}
 	f.pass(5 * clock.Second)
 	kids, _ := f.node.view.TopicByName([]byte("kids"))
-	f.equal(f.node.view.Kept(kids.ID, 0), uint64(0))
+	f.equal(f.node.view.Retention().Kept(kids.ID, 0), uint64(0))
 }
 
 // Goal: a finished parent gives up the outcome and the chunks of an erased
@@ -144,7 +144,7 @@ func TestErasureNamesOnlyRealTrouble(t *testing.T) {
 		return strings.Join(answerTo(leader, inspect.Erasures{ID: r.ID}).Erasures[0].WaitsFor, "; ")
 	}
 	answerTo(leader, operator.Erase{Receipt: r})
-	c.until("the removal", func() bool { return leader.node.view.LastRemoved() != 0 })
+	c.until("the removal", func() bool { return leader.node.view.Erasures().LastRemoved() != 0 })
 	if text := told(); !strings.HasSuffix(text, "is cleaning its files") {
 		t.Fatalf("with healthy nodes: %q", text)
 	}

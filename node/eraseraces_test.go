@@ -18,7 +18,7 @@ func (f *flows) proposeErasure(r api.ErasureReceipt) {
 	f.pass(clock.Second)
 	f.begin(query.New(operator.Erase{Receipt: r}))
 	f.until("the proposal", func() bool { return f.node.Pending() > 0 })
-	f.equal(f.node.view.HasErasures(), false)
+	f.equal(f.node.view.Erasures().Any(), false)
 }
 
 func (f *flows) publishNamed(name, key string) wire.Code {
@@ -55,14 +55,14 @@ func TestNamedPublishBehindErasure(t *testing.T) {
 			f.equal(f.publishNamed("sync", "cust-17"), wire.CodeOK)
 			r := inspect.ReceiptOfKey([16]byte{1}, []byte("cust-17"), nil)
 			if f.proposeErasure(r); c.isApplied {
-				f.until("the beginning", f.node.view.HasErasures)
+				f.until("the beginning", f.node.view.Erasures().Any)
 			}
 			for tries := 0; f.publishNamed("sync", c.key) != wire.CodeOK && tries < 100; tries++ {
 				f.pass(10 * clock.Millisecond)
 			}
 			f.awaitErasure(r)
 			queue, _ := f.node.view.DefaultGroup("q")
-			f.equal(f.node.view.JobsNamed(queue.ID, "sync").Unstarted.Sequence, op.Sequence(2))
+			f.equal(f.node.view.Names().JobsNamed(queue.ID, "sync").Unstarted.Sequence, op.Sequence(2))
 		})
 	}
 }
@@ -73,6 +73,6 @@ func TestNamedPublishBesideErasure(t *testing.T) {
 	f := newErasable(t)
 	f.equal(f.publishNamed("sync", "other"), wire.CodeOK)
 	answerTo(f, operator.Erase{Receipt: inspect.ReceiptOfKey([16]byte{1}, []byte("cust-17"), nil)})
-	f.equal(f.node.view.Removing(), 1)
+	f.equal(f.node.view.Erasures().Removing(), 1)
 	f.equal(f.publishNamed("sync", "cust-17"), wire.CodeOK)
 }

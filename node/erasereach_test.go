@@ -51,12 +51,12 @@ func TestEraseHookInOtherQueue(t *testing.T) {
 				} else if fate != "waiting" {
 					f.reject(f.receive("kids"))
 				}
-				for i := 0; i < 30 && fate != "waiting" && f.node.view.IsKept(kids.ID, 0, 1); i++ {
+				for i := 0; i < 30 && fate != "waiting" && f.node.view.Erasures().IsKept(kids.ID, 0, 1); i++ {
 					f.pass(10 * clock.Second)
 				}
 				f.pass(clock.Second)
 				f.equal(f.node.view.LastSeq(kids.ID, 0), op.Sequence(1))
-				f.equal(f.node.view.IsKept(kids.ID, 0, 1), fate == "waiting")
+				f.equal(f.node.view.Erasures().IsKept(kids.ID, 0, 1), fate == "waiting")
 
 				r := inspect.ReceiptOfJob([16]byte{1}, "q", dead.id.String())
 				if key != "" {
@@ -91,7 +91,7 @@ func TestEraseMiddleKey(t *testing.T) {
 
 	r := inspect.ReceiptOfKey([16]byte{1}, []byte(personal), []string{"kids"})
 	answerTo(f, operator.Erase{Receipt: r})
-	f.until("the removal", func() bool { return f.node.view.LastRemoved() != 0 })
+	f.until("the removal", func() bool { return f.node.view.Erasures().LastRemoved() != 0 })
 	f.equal(f.finish(root, "2"), wire.CodeOK)
 	f.awaitErasure(r)
 	f.equal(string(answerTo(f, q).Result), "2")
@@ -131,11 +131,11 @@ func TestEraseSchedulesAndLimits(t *testing.T) {
 	f.awaitErasure(r)
 	f.equal(f.erasure(r).Removed, want)
 	queue, _ := f.node.view.DefaultGroup("q")
-	f.equal(len(f.node.view.Schedules(queue.Topic, "")), 1)
-	f.equal(f.node.view.Schedule(queue.Topic, "stays") != nil, true)
-	f.equal(f.node.view.NextLimitedKey(queue.ID, ""), "other")
-	f.equal(f.node.view.NextLimitedKey(queue.ID, "other"), "")
-	f.equal(f.node.view.Declared(queue.Topic, declaration.NewKey("", declaration.KindSchedule, "report")).Value != "", true)
+	f.equal(len(f.node.view.Schedules().Of(queue.Topic, "")), 1)
+	f.equal(f.node.view.Schedules().ByName(queue.Topic, "stays") != nil, true)
+	f.equal(f.node.view.Budgets().NextLimitedKey(queue.ID, ""), "other")
+	f.equal(f.node.view.Budgets().NextLimitedKey(queue.ID, "other"), "")
+	f.equal(f.node.view.Declarations().Item(queue.Topic, declaration.NewKey("", declaration.KindSchedule, "report")).Value != "", true)
 }
 
 // Goal: the dry run refuses more schedules than one op should delete.

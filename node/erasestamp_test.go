@@ -134,7 +134,7 @@ func stampedSchedule(stamp wire.Stamp, key, value string) query.Query {
 
 func (f *flows) scheduleOfQ() *machine.Schedule {
 	topic, _ := f.node.view.TopicByName([]byte("q"))
-	return f.node.view.Schedule(topic.ID, "s")
+	return f.node.view.Schedules().ByName(topic.ID, "s")
 }
 
 // Goal: a schedule that an erased handler sets with the erased key reaches no

@@ -27,7 +27,7 @@ func (h eraserHost) CleaningTrouble(id uint16) string {
 func (s source) ErasureWaitsFor(e *machine.Erasure) []string { return s.n.eraser.WaitsFor(e) }
 
 func (s source) IsRepeatingErasures() bool {
-	_, newest := s.n.view.Erasures()
+	_, newest := s.n.view.Erasures().Count()
 	return newest < s.n.lastRepeated
 }
 
@@ -42,7 +42,7 @@ func (n *Node) repeatErasures() {
 	if len(lacked) > 0 {
 		n.logf(LevelInfo, "repeating the erasures that the restored backup lacks: %d", len(lacked))
 	}
-	_, n.lastRepeated = n.view.Erasures()
+	_, n.lastRepeated = n.view.Erasures().Count()
 	for _, listed := range lacked {
 		r, _ := inspect.ParseReceipt(listed) // New has checked it
 
@@ -66,7 +66,7 @@ func (b broker) dropErasedContent(o *op.Op) bool {
 	}
 	view := b.n.view
 	g, ok := view.Group(job.Group)
-	if !ok || !view.Settled(job.Group, job.Partition, job.Sequence) || view.IsKept(g.Topic, job.Partition, job.Sequence) {
+	if !ok || !view.Settled(job.Group, job.Partition, job.Sequence) || view.Erasures().IsKept(g.Topic, job.Partition, job.Sequence) {
 		return true
 	}
 	o.HasResult, o.Value, o.Timestamp, o.Text, o.History = false, nil, 0, nil, nil

@@ -124,7 +124,7 @@ func TestGapIsGuarded(t *testing.T) {
 	try := func(first, last op.Sequence) bool {
 		broker{r.node}.Propose(&op.Op{Kind: op.KindTrim, Variant: op.VariantGap, Topic: 1, Sequence: first, Cut: last}, noRef)
 		r.until("the op", func() bool { return r.node.Pending() == 0 })
-		return r.node.view.Gaps(1, 0).Has(first)
+		return r.node.view.Retention().Gaps(1, 0).Has(first)
 	}
 	if try(17, 24) || try(33, 49) {
 		t.Fatal("a message in flight is gone, or one that the group has not come to")
@@ -165,7 +165,7 @@ func TestCopyWithGaps(t *testing.T) {
 	c.publish("a", 30, 15_000)
 	c.pass(3 * clock.Second)
 	c.publish("b", 6, 15_000)
-	if gaps := c.serving().view.Gaps(a.ID, 0); gaps.Len() != 2 {
+	if gaps := c.serving().view.Retention().Gaps(a.ID, 0); gaps.Len() != 2 {
 		t.Fatalf("the gaps are %x", gaps)
 	}
 

@@ -55,7 +55,7 @@ func (h trimmerHost) BytesFrom(t op.TopicID, first op.Sequence) (bytes int64, pe
 // storeHistory stores the job history events of the op that was applied last.
 func (n *Node) storeHistory() {
 	var bytes int64
-	for _, r := range n.view.HistoryRecords() {
+	for _, r := range n.view.History().Records() {
 		n.storeOwn(&r.Append, &format.Record{Value: r.Value})
 		bytes += int64(format.RecordHeaderSize + len(r.Value))
 	}

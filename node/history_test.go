@@ -50,8 +50,8 @@ func (r recorded) nackWith(j flowJob, reason wire.NackReason, flags uint16, text
 }
 
 func (r recorded) lookUp(topic op.TopicID, seq op.Sequence) (l *history.Lookup, reads int) {
-	l = &history.Lookup{Entry: r.node.view.HistoryEntry(topic, 0, seq)}
-	for first := r.node.view.History(topic).First; l.Next(first) != 0; {
+	l = &history.Lookup{Entry: r.node.view.History().Entry(topic, 0, seq)}
+	for first := r.node.view.History().Span(topic).First; l.Next(first) != 0; {
 		rec, status := r.node.store.Read(topic, op.HistoryPartition, l.Next(first))
 		if status == segment.Pending {
 			r.step()
@@ -100,7 +100,7 @@ func TestHistoryHasEachRun(t *testing.T) {
 	r.pass(3 * clock.Second)
 	r.crash(simdisk.PowerLoss)
 	r.login("all")
-	r.equal(string(r.node.view.HistoryEntry(topicQ, 0, 1).Running.Run.Worker), "e")
+	r.equal(string(r.node.view.History().Entry(topicQ, 0, 1).Running.Run.Worker), "e")
 	r.ackWith(j.Ack(), "fine")
 
 	r.p.publish(uint16(topicQ), 0, "4712")
@@ -122,10 +122,10 @@ func TestHistoryStaysShort(t *testing.T) {
 	}
 	j := r.runOn("a", 60_000)
 	r.p.publish(uint16(topicQ), 0, strings.Fields(strings.Repeat("x ", 200))...)
-	before := r.node.view.History(topicQ).Last
+	before := r.node.view.History().Span(topicQ).Last
 	broker{r.node}.Propose(&op.Op{Kind: op.KindDrop, Topic: topicQ, Group: op.GroupID(j.GroupID), Sequence: 201}, noRef)
 	r.pass(2 * clock.Second)
-	r.equal(r.node.view.History(topicQ).Last, before+2)
+	r.equal(r.node.view.History().Span(topicQ).Last, before+2)
 	r.equal(r.story(150), "x; cancelled")
 	_, reads := r.lookUp(topicQ, 2)
 	r.equal(reads, history.Block)
@@ -167,7 +167,7 @@ func TestHistoryKeepsItsBytes(t *testing.T) {
 	if size := r.node.store.Bytes(topicQ, op.HistoryPartition); size > most || size < most*3/4 {
 		t.Fatalf("the history has %d bytes", size)
 	}
-	r.equal(r.node.view.History(topicKids).First, op.Sequence(1))
+	r.equal(r.node.view.History().Span(topicKids).First, op.Sequence(1))
 	l, _ := r.lookUp(topicQ, 200)
 	r.equal(fmt.Sprint(len(l.Job.Job.Value), l.Job.Job.Size, l.Job.Job.IsCut), "4096 5000 true")
 }
@@ -196,10 +196,10 @@ func TestHistoryRefusesNoJob(t *testing.T) {
 	r, with := fill(weekMillis)
 	t.Logf("%d jobs with a history, %d without", with, without)
 	r.equal(with >= without, true)
-	r.equal(r.node.view.History(topicQ).LacksRoom, true)
+	r.equal(r.node.view.History().Span(topicQ).LacksRoom, true)
 	r.disk.SetCapacity(1 << 30)
 	r.pass(15 * clock.Second)
-	r.equal(r.node.view.History(topicQ).IsOn, true)
+	r.equal(r.node.view.History().Span(topicQ).IsOn, true)
 }
 
 // Goal: a history adds no entry to the log, and so no sync.
@@ -227,7 +227,7 @@ func TestHistoryEndsWithItsQueue(t *testing.T) {
 	r.newJob()
 	broker{r.node}.Propose(&op.Op{Kind: op.KindTopicDelete, Name: []byte("q")}, noRef)
 	r.pass(clock.Second)
-	r.equal(r.node.view.History(topicQ), history.Span{First: 1})
+	r.equal(r.node.view.History().Span(topicQ), history.Span{First: 1})
 	r.equal(r.node.machine.Check(), nil)
 }
 

@@ -191,7 +191,7 @@ func TestHolesAreGuarded(t *testing.T) {
 		o := op.NewHoles(1, 0, op.Gap{First: first, Last: last}, op.Gaps(list))
 		broker{r.node}.Propose(&o, noRef)
 		r.until("the op", func() bool { return r.node.Pending() == 0 })
-		return r.node.view.Gaps(1, 0) != ""
+		return r.node.view.Retention().Gaps(1, 0) != ""
 	}
 	gap := func(first, last op.Sequence) op.Gap { return op.Gap{First: first, Last: last} }
 	if try(17, 24, gap(17, 19), gap(21, 22)) || try(17, 24, gap(20, 21)) || try(41, 49, gap(48, 49)) {
@@ -244,7 +244,7 @@ func TestManyHoles(t *testing.T) {
 	r.kill()
 	const removed = op.GapsMax + op.TrimHolesMax
 	h, _ := format.DecodeSegmentHeader(r.disk.ReadFile(segmentOfA(1)))
-	if kept := r.node.view.Kept(1, 0); kept != 20_000-removed || h.Lacks != removed || damageOn(r.disk) != "" {
+	if kept := r.node.view.Retention().Kept(1, 0); kept != 20_000-removed || h.Lacks != removed || damageOn(r.disk) != "" {
 		t.Fatalf("%d records are kept, and the file lacks %d: %s", kept, h.Lacks, damageOn(r.disk))
 	}
 }
@@ -273,7 +273,7 @@ func TestHolesInDeadLetters(t *testing.T) {
 	r.pass(8 * clock.Second)
 	r.kill()
 
-	kept, size := r.node.view.Kept(2, 0), r.disk.Size("topics/2/0/1.mqs")
+	kept, size := r.node.view.Retention().Kept(2, 0), r.disk.Size("topics/2/0/1.mqs")
 	if v, _ := r.node.view.Partition(2, 0); kept > 8 || size > 2000 || v.Redriven != 1 || v.Purged != 29-kept {
 		t.Fatalf("%d are kept, the first segment has %d bytes: %+v", kept, size, v)
 	}

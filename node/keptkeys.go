@@ -59,7 +59,7 @@ func (c *Config) remembers(name string) bool {
 }
 
 func (n *Node) keptKeys() keptKeys {
-	return n.config.keptKeys(n.view.HistoryTerms(), n.view.KeptKeys())
+	return n.config.keptKeys(n.view.History().Terms(), n.view.KeptKeys())
 }
 
 // record returns what the log must record of k. A value below its key's default

@@ -39,15 +39,15 @@ func TestAbsentHistoryKeyKeepsHistory(t *testing.T) {
 		for range 2 {
 			f.restartCold()
 			f.pass(3 * clock.Second)
-			f.equal(f.node.view.History(topicQ).First, op.Sequence(1))
-			f.equal(f.node.view.KeepsSteps(op.GroupID(j.GroupID)), true)
+			f.equal(f.node.view.History().Span(topicQ).First, op.Sequence(1))
+			f.equal(f.node.view.History().KeepsSteps(op.GroupID(j.GroupID)), true)
 			f.equal(f.node.inspector.Default(op.SettingHistory), uint64(weekMillis))
 		}
 		f.config.Retention = op.Overrides("").With(op.SettingHistory, 0)
 		for range 2 {
 			f.kill()
 			f.pass(3 * clock.Second)
-			f.equal(f.node.view.History(topicQ).IsOn, false)
+			f.equal(f.node.view.History().Span(topicQ).IsOn, false)
 			f.config.Retention = ""
 		}
 	}

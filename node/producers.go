@@ -19,9 +19,9 @@ func (l *producerLog) report(n *Node) {
 	case user != "" && l.share.Due(n.now.Mono):
 		n.config.Coverage.Reach("node.user_over_share")
 		n.logf(LevelWarn, "publishes of user %q are refused: it has used its share of the memory for deduplication, "+
-			"and %d producers are known; have its clients reuse their producer ids", user, n.view.Producers())
+			"and %d producers are known; have its clients reuse their producer ids", user, n.view.Duplicates().Producers())
 	case user == "" && l.all.Due(n.now.Mono):
 		n.logf(LevelWarn, "publishes are refused: %d producers have used up the memory for deduplication; "+
-			"stop the client that makes so many producer ids", n.view.Producers())
+			"stop the client that makes so many producer ids", n.view.Duplicates().Producers())
 	}
 }

@@ -100,7 +100,7 @@ func (r *recovery) onRecovered(n *Node, ev *store.Event) {
 	if ev.Number == n.appliedHeader.Number {
 		n.replica.SetApplied(replica.Position{Number: ev.Number, Hash: ev.Hash}, &n.appliedHeader)
 	}
-	if n.view.HasRemoved() { // the last process may have ended before it wiped the journal
+	if n.view.Retention().HasRemoved() { // the last process may have ended before it wiped the journal
 		n.store.WipeJournal()
 	}
 	if s := n.store; s.FoundFormatVersion() != 0 && s.FoundFormatVersion() < s.FormatVersion() {

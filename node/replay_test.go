@@ -108,7 +108,7 @@ func (r *replays) dead() string {
 func (r *replays) remove(seq op.Sequence) {
 	broker{r.node}.Propose(&op.Op{Kind: op.KindTrim, Variant: op.VariantGap, Topic: op.TopicID(r.topic), Sequence: seq, Cut: seq}, noRef)
 	r.pass(clock.Second)
-	r.equal(r.node.view.NextKept(op.TopicID(r.topic), 0, seq), seq+1)
+	r.equal(r.node.view.Retention().NextKept(op.TopicID(r.topic), 0, seq), seq+1)
 }
 
 // Goal: a replay gives each event once, in its original place, however often

@@ -309,13 +309,13 @@ func TestHistoryYieldsToQuota(t *testing.T) {
 			f.login("all")
 		}
 		stored := f.tenant().StoredBytes
-		if hasTrimmed := f.node.view.History(topicQ).First > 1; hasTrimmed && stored < historyQuota*9/10 || stored > historyQuota*3/2 {
+		if hasTrimmed := f.node.view.History().Span(topicQ).First > 1; hasTrimmed && stored < historyQuota*9/10 || stored > historyQuota*3/2 {
 			t.Fatalf("after %d jobs, %d bytes are stored", i, stored)
 		}
 	}
 	f.pass(4 * clock.Second)
 	f.equal(f.tenant().StoredBytes <= historyQuota, true)
-	f.equal(f.node.view.History(topicKids).First, op.Sequence(1))
+	f.equal(f.node.view.History().Span(topicKids).First, op.Sequence(1))
 	wantWords(t, f.warnings(), `MiB of 8.0 MiB): at the limit, the oldest history of user "team" is trimmed`)
 }
 
@@ -335,7 +335,7 @@ func TestHistoryYieldsOnlyIfItHelps(t *testing.T) {
 		f.equal(f.publishTo("kids", strings.Repeat("1", c.backlogBytes)), "")
 		f.pass(2 * clock.Minute)
 		f.equal(f.publishTo("q", ""), c.refusal)
-		f.equal(f.node.view.History(topicQ).First, op.Sequence(1))
+		f.equal(f.node.view.History().Span(topicQ).First, op.Sequence(1))
 	}
 }
 
@@ -391,7 +391,7 @@ func TestOwnMaxDelayed(t *testing.T) {
 	f.equal(f.warnings(), "")
 	f.p.send(slices.Repeat(delayed(topicQ), 10))
 	f.pass(100 * clock.Millisecond)
-	f.equal(f.node.view.DelayedIn(topicQ, 0), uint64(4))
+	f.equal(f.node.view.Delays().DelayedIn(topicQ, 0), uint64(4))
 
 	f.restartCold()
 	f.login("all")

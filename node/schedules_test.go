@@ -51,7 +51,7 @@ func (h *harness) expectJobs(name string, counts machine.ScheduleCounts, times s
 			got = append(got, string(headers.Get(wire.HeaderScheduleTime)))
 		}
 	}
-	if s := h.node.view.Schedule(1, name); s.Counts != counts || strings.Join(got, " ") != times {
+	if s := h.node.view.Schedules().ByName(1, name); s.Counts != counts || strings.Join(got, " ") != times {
 		h.t.Fatalf("%s has %+v and the jobs %v, want %+v and %s", name, s.Counts, got, counts, times)
 	}
 }
@@ -139,7 +139,7 @@ func TestScheduleRunUsesQuota(t *testing.T) {
 		}
 		h.pass(3 * clock.Second)
 	}
-	if n := h.node.view.Schedule(1, "s").Counts.Jobs; n < 5 {
+	if n := h.node.view.Schedules().ByName(1, "s").Counts.Jobs; n < 5 {
 		t.Errorf("%d occurrences have made a job in 6 s", n)
 	}
 }
@@ -150,7 +150,7 @@ func TestTimeIsBounded(t *testing.T) {
 	p := h.connect()
 	topic := p.declare("q", 1)
 	p.ok((&wire.Pub{TopicID: topic, Flags: wire.FlagPubAt, At: uint64(h.now.Wall) + 5000}).Append(nil))
-	if h.node.view.DelayedIn(1, 0) != 1 {
+	if h.node.view.Delays().DelayedIn(1, 0) != 1 {
 		t.Error("the message is not delayed")
 	}
 	p.send((&wire.Pub{TopicID: topic, Flags: wire.FlagPubAt, At: uint64(h.now.Wall) + 401*86_400_000}).Append(nil))
@@ -170,11 +170,11 @@ func TestNinetyDays(t *testing.T) {
 	p.ok((&wire.Pub{TopicID: topic, Flags: wire.FlagPubAt, At: uint64(h.now.Wall) + millis}).Append(nil))
 	p.ok((&wire.Pub{TopicID: topic, Flags: wire.FlagPubLongDelay, LongDelayMillis: millis}).Append(nil))
 	h.down(90*day - 10*clock.Second)
-	if n := h.node.view.DelayedIn(1, 0); n != 2 {
+	if n := h.node.view.Delays().DelayedIn(1, 0); n != 2 {
 		t.Fatalf("%d messages are delayed 9 s before their time", n)
 	}
 	h.pass(12 * clock.Second)
-	if n := h.node.view.DelayedIn(1, 0); n != 0 {
+	if n := h.node.view.Delays().DelayedIn(1, 0); n != 0 {
 		t.Fatalf("%d messages are delayed after their time", n)
 	}
 }
@@ -191,8 +191,8 @@ func TestTimeAfterStart(t *testing.T) {
 	h.restartCold()
 	p = h.connect()
 	p.join(p.declare("q", 1), "g", 1, 10)
-	if m := p.consume(1)[0]; m.Sequence != 2 || h.node.view.Downtime() > 10_000 {
-		t.Fatalf("message %d comes first, after a downtime of %d ms", m.Sequence, h.node.view.Downtime())
+	if m := p.consume(1)[0]; m.Sequence != 2 || h.node.view.Delays().Downtime() > 10_000 {
+		t.Fatalf("message %d comes first, after a downtime of %d ms", m.Sequence, h.node.view.Delays().Downtime())
 	}
 }
 

@@ -47,7 +47,7 @@ func (s sealing) onApplied(n *Node) {
 	if a := &n.result.StepRecord; a.Present {
 		s.sealAt(n, a, n.tenants.Quota(a.Topic)/sealRoomShare)
 	}
-	for _, r := range n.view.HistoryRecords() {
+	for _, r := range n.view.History().Records() {
 		s.sealAt(n, &r.Append, n.tenants.Quota(r.Append.Topic)/sealRoomShare)
 	}
 }

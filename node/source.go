@@ -23,7 +23,7 @@ func (s source) JournalStalled() bool  { return s.n.stalled }
 func (s source) LowSpace() bool        { return s.n.space.low }
 
 func (s source) Record(t op.TopicID, p op.PartitionID, seq op.Sequence) (format.Record, session.Lookup) {
-	if s.n.view.HasErasures() && s.n.view.GapSet(t, p).Has(seq) { // the file has it until it is compacted
+	if s.n.view.Erasures().Any() && s.n.view.Retention().GapSet(t, p).Has(seq) { // the file has it until it is compacted
 		return format.Record{}, session.LookupMissing
 	}
 	return s.n.record(segment.ForQuestion, t, p, seq)
@@ -34,7 +34,7 @@ func (s source) Encoded(t op.TopicID, p op.PartitionID, from, end op.Sequence) (
 }
 
 func (s source) StoredBytes(t op.TopicID, p op.PartitionID) int64 { return s.n.store.Bytes(t, p) }
-func (s source) DelaysOf(t op.TopicID) int                        { return s.n.view.DelaysOf(t) }
+func (s source) DelaysOf(t op.TopicID) int                        { return s.n.view.Delays().CountOf(t) }
 func (s source) Retention() op.Overrides                          { return s.n.keptKeys().defaults }
 
 func (s source) Damage(t op.TopicID) []inspect.DamageInfo {
@@ -96,8 +96,8 @@ func (s source) Measure(out *inspect.Stats) {
 		CheckpointOp:   uint64(m.checkpoint),
 		Checkpointing:  n.checkpoint.phase != checkpointNone,
 		Partitions:     n.view.Partitions(),
-		Producers:      n.view.Producers(),
-		WindowBytes:    n.view.WindowBytes(),
+		Producers:      n.view.Duplicates().Producers(),
+		WindowBytes:    n.view.Duplicates().WindowBytes(),
 		WaitingQueries: n.queries.Len(),
 	}
 	if n.Ready() {

@@ -60,6 +60,6 @@ func TestSpentDeadLettersBehindLiveOnes(t *testing.T) {
 		answerTo(f, operator.Purge{Topic: "q", Letters: letter(2)})
 		f.pass(5 * clock.Minute)
 		letters, _ := f.node.view.TopicByName([]byte("q.dlq"))
-		f.equal([2]op.Sequence{f.node.view.NextKept(letters.ID, 0, 1), f.node.view.NextKept(letters.ID, 0, 2)}, [2]op.Sequence{1, 3})
+		f.equal([2]op.Sequence{f.node.view.Retention().NextKept(letters.ID, 0, 1), f.node.view.Retention().NextKept(letters.ID, 0, 2)}, [2]op.Sequence{1, 3})
 	}
 }

@@ -211,7 +211,7 @@ func TestStreamRetention(t *testing.T) {
 		}
 	}
 	isKept := func(seq op.Sequence) bool {
-		return f.node.view.NextKept(op.TopicID(living.TopicID), op.StreamsPartition, seq) == seq
+		return f.node.view.Retention().NextKept(op.TopicID(living.TopicID), op.StreamsPartition, seq) == seq
 	}
 	f.finish(ended, "")
 	f.patience = clock.Hour

@@ -152,7 +152,7 @@ func expectCounters(w *world, e *plan.Event) {
 	for p := range g.Partitions {
 		if only := e.Int("partition"); only < 0 || only == int64(p) {
 			counters["first"] += int64(v.FirstSeq(g.Topic, op.PartitionID(p)))
-			counters["in_gaps"] += int64(v.Gaps(g.Topic, op.PartitionID(p)).Count(1, v.LastSeq(g.Topic, op.PartitionID(p))))
+			counters["in_gaps"] += int64(v.Retention().Gaps(g.Topic, op.PartitionID(p)).Count(1, v.LastSeq(g.Topic, op.PartitionID(p))))
 			addCounters(counters, v, g.ID, op.PartitionID(p))
 		}
 	}

@@ -478,7 +478,7 @@ func (r *restored) acknowledged() (map[logPosition]uint64, error) {
 		switch {
 		case p.Outcome != checker.OK || p.Return > checker.Time(r.of.began) || !w.IsPlanned(t):
 		case w.Waived(PropertyBackup, "a backup has what was acknowledged", w.model.ifRolledBack()): // the node may have lost it
-		case seq > v.LastSeq(t, part), seq < v.NextKept(t, part, seq) && (w.retained == nil || !w.retained.log(t, part).isGone(seq)):
+		case seq > v.LastSeq(t, part), seq < v.Retention().NextKept(t, part, seq) && (w.retained == nil || !w.retained.log(t, part).isGone(seq)):
 			return nil, fmt.Errorf("it lacks sequence %d of %v, which was acknowledged before it began", seq, p.Partition)
 		default:
 			wanted[logPosition{partition: p.Partition, sequence: p.Sequence}] = p.Payload

@@ -180,7 +180,7 @@ func (g *queueGroup) knownStartable(v machine.View, now op.LogMillis) (jobs []jo
 		if m.w.Waived(PropertyPriority, "the dispatcher knows all jobs", m.ifLags()) {
 			continue
 		}
-		for _, s := range m.startable(now, v.Downtime()) {
+		for _, s := range m.startable(now, v.Delays().Downtime()) {
 			maySave := dearest[s.key()] > 1 && g.keyRate(s.key()).Starts != 0
 			if !maySave && m.ifCannotDefer(v, op.Sequence(s.i+1), now) == "" {
 				jobs = append(jobs, s)

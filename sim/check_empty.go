@@ -75,7 +75,7 @@ func clearingChanges(v machine.View) (changes []query.Query) {
 		if !t.IsTwin && v.TopicOverrides(t.ID).Value(op.SettingRetentionMillis) != 1 {
 			changes = append(changes, query.New(operator.Set{Topic: t.Name, Changes: rules}))
 		}
-		for _, s := range v.Schedules(t.ID, "") {
+		for _, s := range v.Schedules().Of(t.ID, "") {
 			changes = append(changes, query.New(operator.ChangeSchedule{Topic: t.Name, Name: s.Name, Action: op.ScheduleDelete}))
 		}
 		if g, isQueue := v.DefaultGroup(t.Name); isQueue { // a hook job may wait forever for a queue that is never created

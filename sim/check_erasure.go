@@ -128,7 +128,7 @@ func (r *retentionWatch) stillStored(f finishedRecords) string {
 	}
 	erases := r.w.Plan.Span("erase_within") > 0
 	if !erases { // allow two finished records for each record that stays, plus a short last segment
-		allowed = 2*(v.Kept(f.topic.ID, f.part)-left) + uint64(r.w.Plan.Knob("segment_bytes")/16/format.RecordHeaderSize)
+		allowed = 2*(v.Retention().Kept(f.topic.ID, f.part)-left) + uint64(r.w.Plan.Knob("segment_bytes")/16/format.RecordHeaderSize)
 	}
 	if left > allowed {
 		return fmt.Sprintf("%s partition %d keeps %d finished messages, and may keep %d", f.topic.Name, f.part, left, allowed)

@@ -33,18 +33,18 @@ func (sw *scheduleWatch) followFailures(v machine.View, o *op.Op) {
 	case o.Kind == op.KindNack && o.Reason == op.NackRetry && o.Flags&op.FlagDelay == 0:
 		sw.noteFailure(v, job)
 	default:
-		delete(sw.failed, v.JobName(g.ID, job.Partition, job.Sequence))
+		delete(sw.failed, v.Names().Of(g.ID, job.Partition, job.Sequence))
 	}
 }
 
 func (sw *scheduleWatch) noteFailure(v machine.View, job op.Origin) {
 	_, _, now := v.Applied()
-	name := v.JobName(job.Group, job.Partition, job.Sequence)
+	name := v.Names().Of(job.Group, job.Partition, job.Sequence)
 	d, _ := v.Delivery(job.Group, job.Partition, job.Sequence)
 	if !wire.IsScheduleJobName(name) {
 		return
 	}
-	run := &failedRun{job: job, delivery: d.Delivery, failures: d.Charges, due: d.Due + v.Downtime()}
+	run := &failedRun{job: job, delivery: d.Delivery, failures: d.Charges, due: d.Due + v.Delays().Downtime()}
 	run.getsTry = d.Charges+1 < v.MaxAttempts(job.Group, job.Partition, job.Sequence)
 	switch last := sw.failed[name]; {
 	case last == nil || last.job != job:
@@ -54,7 +54,7 @@ func (sw *scheduleWatch) noteFailure(v machine.View, job op.Origin) {
 		sw.w.Fail(PropertyAttempts, "%v has %d failed attempts after one more than %d", job, run.failures, last.failures)
 	case last.isExtra && run.failures != last.failures:
 		sw.w.Fail(PropertyAttempts, "the extra try of %v has cost an attempt", job)
-	case last.isExtra && run.due != last.due && max(run.due, last.due) > now+v.Downtime()+1:
+	case last.isExtra && run.due != last.due && max(run.due, last.due) > now+v.Delays().Downtime()+1:
 		sw.w.Fail(PropertyBackoff, "the extra try of %v has moved the end of its backoff from %d to %d", job, last.due, run.due)
 	case last.isExtra:
 		sw.w.Coverage.Reach("sim.extra_try_failed")
@@ -68,7 +68,7 @@ func (sw *scheduleWatch) noteFailure(v machine.View, job op.Origin) {
 func (sw *scheduleWatch) checkExtraTry(v machine.View, c *op.ScheduleChange, run *failedRun) {
 	_, _, now := v.Applied()
 	d, _ := v.Delivery(run.job.Group, run.job.Partition, run.job.Sequence)
-	if d.Delivery != run.delivery || d.State != machine.DeliveryWaiting || run.isExtra || run.due <= now+v.Downtime() {
+	if d.Delivery != run.delivery || d.State != machine.DeliveryWaiting || run.isExtra || run.due <= now+v.Delays().Downtime() {
 		return
 	}
 	if run.isExtra = d.Due <= now; run.isExtra != run.getsTry {

@@ -142,7 +142,7 @@ func (c *followerWatch) answered(n *simNode, a *query.Reply) {
 func (c *followerWatch) checkPage(r *topicFollower, a *inspect.Tail) {
 	v, next := r.node.process.Machine().View(), slices.Clone(r.next)
 	skipTo := func(p uint16, seq uint64) {
-		if seq < next[p] || uint64(v.NextKept(r.id, op.PartitionID(p), op.Sequence(next[p]))) < seq {
+		if seq < next[p] || uint64(v.Retention().NextKept(r.id, op.PartitionID(p), op.Sequence(next[p]))) < seq {
 			c.w.Fail(PropertyFollower, "a reader of %s partition %d goes from %d to %d", r.name, p, next[p], seq)
 		}
 	}

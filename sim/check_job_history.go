@@ -155,10 +155,10 @@ func (c *jobHistory) opApplied(n *simNode, h *op.Header, o *op.Op, res *machine.
 // follow updates the expected histories with an op. It must be called exactly
 // once for each accepted op of the log.
 func (c *jobHistory) follow(w *world, v machine.View, h *op.Header, o *op.Op, res *machine.Result) {
-	if a := &res.Append; a.Present && a.Partition < op.ResultsPartition && v.History(a.Topic).IsOn {
+	if a := &res.Append; a.Present && a.Partition < op.ResultsPartition && v.History().Span(a.Topic).IsOn {
 		t, _ := v.Topic(a.Topic)
 		g, _ := v.DefaultGroup(t.Name)
-		j := &toldJob{Origin: op.Origin{Group: g.ID, Partition: a.Partition, Sequence: a.Sequence}, topic: t, event: v.History(t.ID).Last}
+		j := &toldJob{Origin: op.Origin{Group: g.ID, Partition: a.Partition, Sequence: a.Sequence}, topic: t, event: v.History().Span(t.ID).Last}
 		j.value = bytes.Clone(o.Value[:min(len(o.Value), keptValueBytes)])
 		j.details = detailsOf(v, o, j.Origin)
 		c.jobs, c.byPlace[j.Origin] = append(c.jobs, j), j
@@ -193,7 +193,7 @@ func (c *jobHistory) follow(w *world, v machine.View, h *op.Header, o *op.Op, re
 
 func detailsOf(v machine.View, o *op.Op, job op.Origin) jobDetails {
 	d := jobDetails{
-		task: string(joboption.Task.In(o.Headers)), key: string(o.Key), name: v.JobName(job.Group, job.Partition, job.Sequence),
+		task: string(joboption.Task.In(o.Headers)), key: string(o.Key), name: v.Names().Of(job.Group, job.Partition, job.Sequence),
 		size: uint64(len(o.Value)), priority: o.Priority,
 	}
 	if len(op.WithoutLabel(o.Headers)) <= keptValueBytes {
@@ -292,7 +292,7 @@ func (c *jobHistory) judge(w *world) {
 
 func (c *jobHistory) compareAll(w *world, v machine.View, events map[eventPlace][]byte) {
 	for _, j := range c.jobs {
-		if t, _ := v.Topic(j.topic.ID); t.Serial != j.topic.Serial || j.isReset || j.event < v.History(t.ID).First || !v.IsKept(t.ID, op.HistoryPartition, j.event) {
+		if t, _ := v.Topic(j.topic.ID); t.Serial != j.topic.Serial || j.isReset || j.event < v.History().Span(t.ID).First || !v.Erasures().IsKept(t.ID, op.HistoryPartition, j.event) {
 			continue
 		}
 		w.Coverage.Reach("sim.history_compared")
@@ -344,7 +344,7 @@ func readHistories(w *world) (events map[eventPlace][]byte, size int64) {
 func addEventsInMemory(n *simNode, events map[eventPlace][]byte) (size int64, missing eventPlace) {
 	v := n.process.Machine().View()
 	for t, ok := v.NextTopic(0); ok; t, ok = v.NextTopic(t.ID) {
-		for at := v.FirstSeq(t.ID, op.HistoryPartition); at <= v.LastSeq(t.ID, op.HistoryPartition); at = v.NextKept(t.ID, op.HistoryPartition, at+1) {
+		for at := v.FirstSeq(t.ID, op.HistoryPartition); at <= v.LastSeq(t.ID, op.HistoryPartition); at = v.Retention().NextKept(t.ID, op.HistoryPartition, at+1) {
 			place := eventPlace{t.ID, at}
 			if events[place] == nil {
 				rec, found := n.process.Record(t.ID, op.HistoryPartition, at)
@@ -362,9 +362,9 @@ func addEventsInMemory(n *simNode, events map[eventPlace][]byte) (size int64, mi
 // compare looks up j in the stored history, and returns a description of the
 // first difference from the expected history, or "".
 func (c *jobHistory) compare(w *world, v machine.View, j *toldJob, events map[eventPlace][]byte) string {
-	l := v.HistoryEntry(j.topic.ID, j.Partition, j.Sequence).Lookup()
-	for first := v.History(j.topic.ID).First; l.Next(first) != 0; {
-		if older := v.Bridge(j.topic.ID, op.HistoryPartition, l.Next(first)); older != l.Next(first) {
+	l := v.History().Entry(j.topic.ID, j.Partition, j.Sequence).Lookup()
+	for first := v.History().Span(j.topic.ID).First; l.Next(first) != 0; {
+		if older := v.Erasures().Bridge(j.topic.ID, op.HistoryPartition, l.Next(first)); older != l.Next(first) {
 			l.Skip(older)
 		} else if !l.Take(events[eventPlace{j.topic.ID, l.Next(first)}]) {
 			return "a link leads to no event"

@@ -427,7 +427,7 @@ func (l *lateWatch) mayBeLoading(p *latePartition) bool {
 
 // delayTime returns a close lower bound on the clock that delays use: log time
 // plus downtime.
-func (l *lateWatch) delayTime(v machine.View) op.LogMillis { return l.logTime(v) + v.Downtime() }
+func (l *lateWatch) delayTime(v machine.View) op.LogMillis { return l.logTime(v) + v.Delays().Downtime() }
 
 // missesFirst reports whether a partition has a message that is due and was
 // never delivered.
@@ -445,7 +445,7 @@ func (l *lateWatch) missesFirst(v machine.View, p *latePartition, now op.LogMill
 		return false
 	}
 	for _, m := range l.w.delays.dueBy[stage.Partition(uint16(g.Topic), uint16(p.partition))] {
-		if m.Sequence <= c.Floor || m.Sequence > c.LastSeq || m.Due >= now+v.Downtime() || m.Sequence > c.NextFirst && l.health.If(stage.LowDueTimes) != "" {
+		if m.Sequence <= c.Floor || m.Sequence > c.LastSeq || m.Due >= now+v.Delays().Downtime() || m.Sequence > c.NextFirst && l.health.If(stage.LowDueTimes) != "" {
 			continue
 		}
 		if _, unacked := v.Delivery(p.group, p.partition, m.Sequence); !unacked && !v.Settled(p.group, p.partition, m.Sequence) {

@@ -300,7 +300,7 @@ func (rw *resultWatch) answered(n *simNode, a *query.Reply) {
 // mayHaveExpired reports whether a result is as old as keep_finished_ms by the
 // clock of some node.
 func (rw *resultWatch) mayHaveExpired(n *simNode, g *queueGroup, r *modelResult) bool {
-	keep := uint64(n.process.Machine().View().KeepFinished(g.id))
+	keep := uint64(n.process.Machine().View().Results().KeepFinished(g.id))
 	return slices.ContainsFunc(rw.w.nodes, func(n *simNode) bool { return r.at+keep <= uint64(n.clock.Read().Wall) }) ||
 		rw.w.Waived(PropertyResult, "a result is kept for its time", waiver.When(rw.w.model.wallStepped, "a wall clock has stepped"))
 }
@@ -346,7 +346,7 @@ func (m *jobModel) compareLookups(v machine.View, after *op.Op) {
 		got, _ := v.Job(m.group.id, m.partition, op.Sequence(i+1), now)
 		m.compareName(v, i, &got)
 		waits := j.state == jobFresh || j.state == jobWaiting
-		if !m.agrees(v, i, &got) || waits && m.isDue(i, now, v.Downtime()) != (got.Due == 0) {
+		if !m.agrees(v, i, &got) || waits && m.isDue(i, now, v.Delays().Downtime()) != (got.Due == 0) {
 			m.fail(PropertyLookup, i, "after the op %v a lookup says %+v; it is %v %v until %d", after.Kind, got, j.state, j.end, j.until)
 			return
 		}
@@ -364,7 +364,7 @@ func (m *jobModel) agrees(v machine.View, i int, got *machine.JobView) bool {
 	case got.State == wire.JobForgotten && j.mayForget:
 		return true
 	case got.State == wire.JobForgotten:
-		return j.endedAt == 0 || m.hasGaps && j.end != wire.JobCancelled || m.w.leader.late.leaderTime(v)+v.Downtime()+1 >= j.endedAt+v.KeepFinished(m.group.id)
+		return j.endedAt == 0 || m.hasGaps && j.end != wire.JobCancelled || m.w.leader.late.leaderTime(v)+v.Delays().Downtime()+1 >= j.endedAt+v.Results().KeepFinished(m.group.id)
 	case j.hasReason && j.end != 0 && j.end != wire.JobDone && (got.Reason != j.reason || got.ReplacedBy != j.replacedBy):
 		return false
 	case j.end != 0:
@@ -372,7 +372,7 @@ func (m *jobModel) agrees(v machine.View, i int, got *machine.JobView) bool {
 	case j.state >= jobDying:
 		return !j.dropped || got.State != wire.JobDone
 	case j.state == jobFresh:
-		return got.Due == 0 || got.Due+v.Downtime() == m.message(i).due
+		return got.Due == 0 || got.Due+v.Delays().Downtime() == m.message(i).due
 	}
 	isTimely := got.Due == j.until || j.state == jobInFlight && got.Due == j.until+1 || j.state == jobWaiting && got.Due == 0 // a deadline is rounded up
 	return isTimely && got.Cancelling == j.cancelled && int64(got.Attempts) == j.attempts

@@ -262,7 +262,7 @@ func (s visibleState) addMessages(v machine.View, g *machine.GroupView, p op.Par
 	for seq := op.Sequence(1); seq <= v.LastSeq(g.Topic, p); seq++ {
 		j, _ := v.Job(g.ID, p, seq, now)
 		workflow := describeWorkflow(v, op.Origin{Group: g.ID, Partition: p, Sequence: seq})
-		s = append(s, visibleRecord{group: g.ID, partition: p, sequence: seq, job: j, name: v.JobName(g.ID, p, seq), workflow: workflow})
+		s = append(s, visibleRecord{group: g.ID, partition: p, sequence: seq, job: j, name: v.Names().Of(g.ID, p, seq), workflow: workflow})
 	}
 	return s
 }

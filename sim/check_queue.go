@@ -198,7 +198,7 @@ func (q *queueWatch) retime(v machine.View, o *op.Op) {
 		return
 	}
 	_, _, now := v.Applied()
-	now += v.Downtime()
+	now += v.Delays().Downtime()
 	for i := o.Sequence - 1; i < o.Last; i++ {
 		message, at := &t.messages[o.Partition][i], q.w.Jobs[t.Records[o.Partition][i].Payload].At
 		if at != 0 && message.due > now {
@@ -308,7 +308,7 @@ func (q *queueWatch) addGroup(v machine.View, o *op.Op, id op.GroupID) {
 func (q *queueWatch) dropRemoved(v machine.View, g *queueGroup, p op.PartitionID) {
 	view, _ := v.Group(g.id)
 	q.drop(g, p, 1, v.FirstSeq(view.Topic, p)-1)
-	gaps := v.Gaps(view.Topic, p)
+	gaps := v.Retention().Gaps(view.Topic, p)
 	if g.models != nil {
 		g.models[p].hasGaps = gaps != ""
 	}
@@ -381,7 +381,7 @@ func (q *queueWatch) addRecord(v machine.View, o *op.Op, res *machine.Result) {
 	}
 	q.noteOptions(&message, record.Payload, o, &res.Append)
 	if res.Due != 0 {
-		message.due = res.Due + v.Downtime()
+		message.due = res.Due + v.Delays().Downtime()
 	}
 	if g := q.groups[o.Group]; g != nil && o.Kind == op.KindDeadLetter {
 		q.w.Coverage.Reach("sim.dead_letter_in_queue")

@@ -478,11 +478,11 @@ func (r *receiveWatch) readyFor(x *openReceive) (checker.Job, int) {
 	at = max(at, 1) - 1 // log time is rounded down, so a timer may end anywhere within its millisecond
 	at += op.LogMillis(max(r.n.late.mono.Sub(r.n.late.appliedAt)-lateMax, 0).Millis())
 	for _, model := range g.models {
-		seq := model.ready(at, v.Downtime())
+		seq := model.ready(at, v.Delays().Downtime())
 		// Check again at the leader's current time. A job that has come due in
 		// the meantime may be blocked by another job with its name, and then
 		// blocks all jobs of its key.
-		if seq == 0 || model.ready(max(at, r.n.late.leaderTime(v))+1, v.Downtime()) == 0 {
+		if seq == 0 || model.ready(max(at, r.n.late.leaderTime(v))+1, v.Delays().Downtime()) == 0 {
 			continue
 		}
 		if !r.w.Waived(PropertyReceiverWaits, "a delayed job holds no other back", model.ifCannotDefer(v, seq, at)) {

@@ -106,7 +106,7 @@ func (r *retentionWatch) onApplied(v machine.View, o *op.Op, res *machine.Result
 		r.log(a.Topic, a.Partition).generation = v.Generation(a.Topic)
 		due := res.Due
 		if due != 0 {
-			due += v.Downtime()
+			due += v.Delays().Downtime()
 		}
 		r.log(a.Topic, a.Partition).due[a.Sequence] = due
 	}
@@ -122,7 +122,7 @@ func (r *retentionWatch) onApplied(v machine.View, o *op.Op, res *machine.Result
 		_, _, now := v.Applied()
 		for i := range o.Jobs() {
 			due := r.log(o.Topic, o.Partition).due
-			due[o.JobAt(i)] = min(due[o.JobAt(i)], now+v.Downtime())
+			due[o.JobAt(i)] = min(due[o.JobAt(i)], now+v.Delays().Downtime())
 		}
 	case res.Gap.Last > 0:
 		r.checkSegment(v, o, res.Gap)
@@ -320,7 +320,7 @@ func (r *retentionWatch) freeDelays(v machine.View, id op.TopicID) {
 		l := r.log(id, p)
 		for seq := l.trimmed + 1; seq <= v.LastSeq(id, p); seq++ {
 			waits := func(g op.GroupID) bool { return !v.Settled(g, p, seq) }
-			if l.due[seq] > now+v.Downtime() && !slices.ContainsFunc(v.Readers(id), waits) {
+			if l.due[seq] > now+v.Delays().Downtime() && !slices.ContainsFunc(v.Readers(id), waits) {
 				l.due[seq] = 0
 			}
 		}
@@ -333,7 +333,7 @@ func (r *retentionWatch) freeDelays(v machine.View, id op.TopicID) {
 func (r *retentionWatch) freeDelaysTo(v machine.View, l *copiedLog, to op.Sequence) {
 	_, _, now := v.Applied()
 	for seq := l.trimmed + 1; seq <= to; seq++ {
-		if l.due[seq] > now+v.Downtime() {
+		if l.due[seq] > now+v.Delays().Downtime() {
 			r.w.Coverage.Reach("sim.delays_given_up")
 			l.due[seq] = 0
 		}
@@ -352,7 +352,7 @@ func (r *retentionWatch) isYoungByDelay(l *copiedLog, seq op.Sequence, now op.Lo
 func (r *retentionWatch) checkDueAge(v machine.View, l *copiedLog, to op.Sequence) {
 	_, _, now := v.Applied()
 	for seq := l.trimmed + 1; seq <= to; seq++ {
-		if !l.isGone(seq) && r.isYoungByDelay(l, seq, now+v.Downtime()) && !r.goesAsSettled(l, seq) && !r.isOld(l, seq, 0, 110) {
+		if !l.isGone(seq) && r.isYoungByDelay(l, seq, now+v.Delays().Downtime()) && !r.goesAsSettled(l, seq) && !r.isOld(l, seq, 0, 110) {
 			r.fail("topic %d loses sequence %d at log time %d, and it is due at %d", l.topic, seq, now, l.due[seq])
 		}
 	}
@@ -369,7 +369,7 @@ func (r *retentionWatch) checkTrim(v machine.View, o *op.Op, to op.Sequence) {
 		if seq := l.trimmed + 1; o.Topic.IsTwin() && !l.isGone(seq) && !r.isSpent(l, seq) && !r.mayTake(l, seq) {
 			r.fail("topic %d partition %d loses the dead letter %d too early", o.Topic, o.Partition, seq)
 		}
-		if l.due[l.trimmed+1] > now+v.Downtime() && !r.rules.forced(o.Topic) {
+		if l.due[l.trimmed+1] > now+v.Delays().Downtime() && !r.rules.forced(o.Topic) {
 			r.fail("topic %d partition %d loses sequence %d before it is due", o.Topic, o.Partition, l.trimmed+1)
 		}
 	}
@@ -522,7 +522,7 @@ func (r *retentionWatch) kept(wall clock.WallMillis, logTime op.LogMillis) strin
 			if r.isYoungByDelay(r.log(t.ID, p), first, logTime) {
 				at = 0 // only the size limit can remove this record
 			}
-			if first <= min(lowestFloor(v, t.ID, p), v.DueTo(t.ID, p)) && (settled || r.isOld(r.log(t.ID, p), first, at, 80)) {
+			if first <= min(lowestFloor(v, t.ID, p), v.Retention().DueTo(t.ID, p)) && (settled || r.isOld(r.log(t.ID, p), first, at, 80)) {
 				return fmt.Sprintf("%s partition %d still has sequence %d", t.Name, p, first)
 			}
 			if file := r.keptFile(format.PartitionDirOf(t.ID, t.Generation, p)+"/", first, v.LastSeq(t.ID, p)); file != "" {

@@ -51,7 +51,7 @@ func settledByAll(v machine.View, t op.TopicID, p op.PartitionID, seq op.Sequenc
 func (r *retentionWatch) noteSettledAlone(v machine.View, t op.TopicID, p op.PartitionID) {
 	x, reached := &r.log(t, p).gaps, v.LastSeq(t, p)
 	for _, g := range v.Readers(t) {
-		if c, _ := v.Cursor(g, p); !v.SettledAheadIn(g, p, op.Gap{First: c.NextFirst, Last: c.LastSeq}) {
+		if c, _ := v.Cursor(g, p); !v.Retention().SettledAheadIn(g, p, op.Gap{First: c.NextFirst, Last: c.LastSeq}) {
 			reached = min(reached, c.NextFirst-1)
 		}
 	}
@@ -108,9 +108,9 @@ func (r *retentionWatch) checkGap(v machine.View, o *op.Op, gap op.Gap) {
 		l.gaps.taken = map[op.Sequence]bool{}
 	}
 	_, _, now := v.Applied()
-	now += v.Downtime()
+	now += v.Delays().Downtime()
 	isOld := r.mayTake(l, gap.Last)
-	if slices.ContainsFunc(v.Readers(o.Topic), func(g op.GroupID) bool { return v.SettledAheadIn(g, o.Partition, gap) }) {
+	if slices.ContainsFunc(v.Readers(o.Topic), func(g op.GroupID) bool { return v.Retention().SettledAheadIn(g, o.Partition, gap) }) {
 		r.w.Coverage.Reach("sim.gap_ahead")
 	}
 

@@ -56,7 +56,7 @@ func (sw *scheduleWatch) opApplied(n *simNode, h *op.Header, o *op.Op, res *mach
 		sw.w.requests.checkSchedule(&c)
 		sw.follow(&c, o, res)
 	}
-	want, got := sw.byName[c.Name], v.Schedule(o.Topic, c.Name)
+	want, got := sw.byName[c.Name], v.Schedules().ByName(o.Topic, c.Name)
 	switch {
 	case (want == nil) != (got == nil):
 		sw.fail(&c, "it exists in only one of the model and the node")

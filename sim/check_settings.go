@@ -146,7 +146,7 @@ func (l *lateWatch) readPub(payload []byte) readPub {
 	if len(l.w.settings.changes) == 0 || m.Decode(payload) != nil {
 		return readPub{}
 	}
-	known := l.node.process.Machine().View().Dedup(op.TopicID(m.TopicID), op.PartitionID(m.Partition), m.ProducerID, m.ProducerSeq)
+	known := l.node.process.Machine().View().Duplicates().Dedup(op.TopicID(m.TopicID), op.PartitionID(m.Partition), m.ProducerID, m.ProducerSeq)
 	stored := m.ProducerID != 0 && known.Verdict == machine.VerdictDuplicate
 	return readPub{op.TopicID(m.TopicID), int64(len(m.Value) + len(m.Headers)), stored, l.knowsAt(), l.mono}
 }

@@ -177,7 +177,7 @@ func (f *tenantFiles) add(n *simNode, t *machine.TopicView, p op.PartitionID) {
 	for _, first := range (actorNode{n}).Segments(t.ID, t.Generation, p) {
 		size := max(0, n.disk.Size(format.PartitionDirOf(t.ID, t.Generation, p)+"/"+format.SegmentName(first, format.SegmentSuffix)))
 		f.bytes += size
-		if v.NextKept(t.ID, p, first) != first {
+		if v.Retention().NextKept(t.ID, p, first) != first {
 			f.unused += size
 		}
 	}

@@ -113,7 +113,7 @@ func (n *simNode) keptBehindHole(file []byte) (offsets []int64) {
 	if err != nil || n.process == nil {
 		return nil
 	}
-	gaps, behindHole := n.process.Machine().View().Gaps(h.Topic, h.Partition), false
+	gaps, behindHole := n.process.Machine().View().Retention().Gaps(h.Topic, h.Partition), false
 	for at := format.SegmentHeaderSize; ; {
 		rec, size, err := format.DecodeRecord(file[at:])
 		switch {

@@ -66,7 +66,7 @@ func (r *machineRun) Planned(deal *op.Op, now op.LogMillis) {
 	g.checkExpiry(deal)
 	g.judgeDeal(g.clone(), v, deal, now, func(jobs []jobStart) []jobStart { return jobs })
 	for _, m := range g.models {
-		if seq := m.ready(now, v.Downtime()); seq != 0 && deal.Steps() == 0 {
+		if seq := m.ready(now, v.Delays().Downtime()); seq != 0 && deal.Steps() == 0 {
 			m.fail(PropertyReceiverWaits, int(seq)-1, "it could start at %d, and is not offered", now)
 		}
 	}
@@ -85,7 +85,7 @@ func (r *machineRun) Applied(h *op.Header, o *op.Op, res *machine.Result) {
 	if res.Code == wire.CodeOK {
 		r.jobHistory.follow(r.world, v, h, o, res)
 	}
-	for _, e := range v.HistoryRecords() {
+	for _, e := range v.History().Records() {
 		r.events[eventPlace{e.Topic, e.Sequence}] = bytes.Clone(e.Value)
 	}
 	r.queues.followOp(v, h, o, res)

@@ -31,7 +31,7 @@ func (m *jobModel) followCharge(v machine.View, i int, held bool, o *op.Op) {
 	default:
 		m.reportCost(v, i, cost)
 	}
-	if sum, _ := v.ReportedCost(op.Origin{Group: o.Group, Partition: o.Partition, Sequence: o.Sequence}); int64(sum) != j.reported {
+	if sum, _ := v.Budgets().ReportedCost(op.Origin{Group: o.Group, Partition: o.Partition, Sequence: o.Sequence}); int64(sum) != j.reported {
 		m.fail(PropertyLimits, i, "its runs have reported a cost of %d, and its lookup has %d", j.reported, sum)
 	}
 }
@@ -102,8 +102,8 @@ func (m *jobModel) checkBalances(v machine.View, i int) {
 			m.fail(PropertyLimits, i, "the bucket of its %s holds %d of %d, and the model has used %d to %d billionths", whose, actual.Balance, r.burst, least, most)
 		}
 	}
-	compare(&g.starts, g.groupRate(""), v.GroupLimit(g.id, now), "group")
-	compare(&g.keyStarts, g.keyRate(key), v.KeyLimit(g.id, key, now), "key")
+	compare(&g.starts, g.groupRate(""), v.Budgets().GroupLimit(g.id, now), "group")
+	compare(&g.keyStarts, g.keyRate(key), v.Budgets().KeyLimit(g.id, key, now), "key")
 }
 
 // dearest returns the highest cost among the group's unfinished jobs for which

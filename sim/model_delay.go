@@ -111,7 +111,7 @@ func (d *delays) opApplied(n *simNode, _ *op.Header, o *op.Op, res *machine.Resu
 // onTurn notes the highest log time that a node has applied.
 func (d *delays) onTurn(v machine.View) {
 	_, _, at := v.Applied()
-	d.logTime = max(d.logTime, at+v.Downtime())
+	d.logTime = max(d.logTime, at+v.Delays().Downtime())
 }
 
 // OnAcknowledged records the earliest and the latest time at which an
@@ -152,7 +152,7 @@ func checkKept(w *world, group op.GroupID, breaks []checker.Break, alone bool) {
 // retention nor an operator has discarded it.
 func isKept(w *world, v machine.View, p checker.Partition, seq op.Sequence) bool {
 	topic, part := op.TopicID(p.Topic), op.PartitionID(p.Partition)
-	return uint64(seq) > w.Rec.History.UndelayedTo[p] && seq >= v.FirstSeq(topic, part) && !v.Gaps(topic, part).Has(seq)
+	return uint64(seq) > w.Rec.History.UndelayedTo[p] && seq >= v.FirstSeq(topic, part) && !v.Retention().Gaps(topic, part).Has(seq)
 }
 
 // waitsAt reports whether some delayed message is certainly not due yet at the

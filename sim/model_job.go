@@ -187,7 +187,7 @@ func (m *jobModel) noteEnd(v machine.View, i int, end wire.JobState) {
 	j := &m.jobs[i]
 	j.state, j.end = jobSettled, end
 	_, _, now := v.Applied()
-	j.endedAt = now + v.Downtime()
+	j.endedAt = now + v.Delays().Downtime()
 }
 
 func (m *jobModel) extend(i int, held bool, until op.LogMillis) {
@@ -371,7 +371,7 @@ func (m *jobModel) step(v machine.View, s *op.Step, id op.DeliveryID) (started b
 		m.spareBehind(i)
 		j.state = jobDying
 	case s.Action == op.ActionLease && d.Delivery == id:
-		m.checkLease(i, now, now+v.Downtime())
+		m.checkLease(i, now, now+v.Delays().Downtime())
 		m.checkOrder(i, s.Receive)
 		m.group.checkLimits(jobStart{model: m, i: i}, now)
 		charged := m.group.noteStart(m.message(i), now)
@@ -390,7 +390,7 @@ func (m *jobModel) step(v machine.View, s *op.Step, id op.DeliveryID) (started b
 		}
 		return true
 	case s.Action == op.ActionPostpone && (j.state == jobFresh && d.Delivery == id || j.state == jobWaiting && j.until <= now):
-		m.checkLease(i, now, now+v.Downtime())
+		m.checkLease(i, now, now+v.Delays().Downtime())
 		if !(actorWorld{m.w}).HadFullDisk() {
 			m.fail(PropertyStarvation, i, "it is postponed, though no disk was full")
 		}
@@ -471,18 +471,18 @@ func (m *jobModel) observe(v machine.View, after *op.Op) {
 	for i := range m.jobs {
 		switch j := &m.jobs[i]; j.state {
 		case jobFresh:
-			j.deferred = j.deferred || op.Sequence(i+1) < m.next && !m.isDue(i, now, v.Downtime())
+			j.deferred = j.deferred || op.Sequence(i+1) < m.next && !m.isDue(i, now, v.Delays().Downtime())
 		case jobInFlight:
 			if d, ok := actual.Delivery(op.Sequence(i + 1)); !ok || d.State != machine.DeliveryOut || d.Delivery != j.delivery {
 				m.fail(PropertyLeaseKept, i, "the op %v has ended its delivery %x, whose lease lasts until %d", after.Kind, j.delivery, j.until)
 			}
 		case jobDying, jobSettled:
 			m.noteReason(i)
-			j.mayForget = j.mayForget || j.endedAt != 0 && now+v.Downtime()+1 >= j.endedAt+m.keep
+			j.mayForget = j.mayForget || j.endedAt != 0 && now+v.Delays().Downtime()+1 >= j.endedAt+m.keep
 		default:
 		}
 	}
-	m.keep = v.KeepFinished(m.group.id)
+	m.keep = v.Results().KeepFinished(m.group.id)
 	m.compareCounts(v, after)
 	if m.looksUp {
 		m.compareLookups(v, after)
@@ -504,7 +504,7 @@ func (m *jobModel) compareCounts(v machine.View, after *op.Op) {
 			want.Dead++
 		case isBlocked(i):
 			want.Blocked++
-		case m.isDue(i, now, v.Downtime()):
+		case m.isDue(i, now, v.Delays().Downtime()):
 			want.Ready++
 		case j.state == jobWaiting:
 			want.Retrying++
@@ -518,7 +518,7 @@ func (m *jobModel) compareCounts(v machine.View, after *op.Op) {
 	}
 	got := v.Counts(m.group.id, m.partition, now)
 	got.OldestReady, got.OldestBlocked = 0, 0
-	if more := got.Blocked - want.Blocked; more > 0 && more <= m.mayBeBlocked(now, v.Downtime()) {
+	if more := got.Blocked - want.Blocked; more > 0 && more <= m.mayBeBlocked(now, v.Delays().Downtime()) {
 		want.Blocked += more
 		want.Ready -= more
 	}
@@ -570,7 +570,7 @@ func (m *jobModel) mayBeBlocked(now, downtime op.LogMillis) (n uint64) {
 // a pause or a limit keeps it from starting, because its queue is not empty.
 func (m *jobModel) noteReady(v machine.View) {
 	_, _, now := v.Applied()
-	seq := m.firstOf(m.available, now, v.Downtime())
+	seq := m.firstOf(m.available, now, v.Delays().Downtime())
 	if seq != 0 && m.ifCannotDefer(v, seq, now) != "" {
 		seq = 0
 	}
@@ -593,9 +593,9 @@ func (m *jobModel) ifCannotDefer(v machine.View, seq op.Sequence, at op.LogMilli
 	// The delayed job need not be at the cursor, because one batch may start
 	// the jobs before it and then stop there.
 	for k := c.NextFirst; k < seq; k++ {
-		// View.NotDue cannot be used here, because at may be earlier than the
+		// DelayView.NotDue cannot be used here, because at may be earlier than the
 		// last applied op.
-		if due, ok := v.CameDue(g.Topic, m.partition, k); ok && due > int64(at) {
+		if due, ok := v.Delays().CameDue(g.Topic, m.partition, k); ok && due > int64(at) {
 			m.w.Coverage.Reach("sim.delay_not_skipped")
 			return reason
 		}

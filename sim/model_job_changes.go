@@ -62,9 +62,9 @@ func (m *jobModel) isSelected(v machine.View, i int, state wire.JobState) bool {
 	case !slices.Contains(lookupStates[j.state], state):
 		return false
 	case state == wire.JobReady || state == wire.JobBlocked:
-		return m.isDue(i, now, v.Downtime()) && v.Settled(m.group.id, m.partition, op.Sequence(i+1))
+		return m.isDue(i, now, v.Delays().Downtime()) && v.Settled(m.group.id, m.partition, op.Sequence(i+1))
 	}
-	return state == wire.JobRunning || !m.isDue(i, now, v.Downtime())
+	return state == wire.JobRunning || !m.isDue(i, now, v.Delays().Downtime())
 }
 
 func (q *queueWatch) endCancelled(v machine.View, m *jobModel, i int) {
@@ -81,7 +81,7 @@ func (q *queueWatch) freeDelay(v machine.View, g *queueGroup, p op.PartitionID, 
 	group, _ := v.Group(g.id)
 	seq, message := op.Sequence(i+1), &g.topic.messages[p][i]
 	waits := func(id op.GroupID) bool { return !v.Settled(id, p, seq) }
-	if message.due <= now+v.Downtime() || slices.ContainsFunc(v.Readers(group.Topic), waits) {
+	if message.due <= now+v.Delays().Downtime() || slices.ContainsFunc(v.Readers(group.Topic), waits) {
 		return
 	}
 	q.w.Coverage.Reach("sim.delay_freed")
@@ -90,7 +90,7 @@ func (q *queueWatch) freeDelay(v machine.View, g *queueGroup, p op.PartitionID, 
 
 func (q *queueWatch) endDelay(v machine.View, t *queueTopic, p op.PartitionID, i int) {
 	_, _, now := v.Applied()
-	t.messages[p][i].due = now + v.Downtime()
+	t.messages[p][i].due = now + v.Delays().Downtime()
 	q.w.Rec.Jobs.Undelayed = append(q.w.Rec.Jobs.Undelayed, checker.Job{Topic: t.Name, Partition: uint16(p), Sequence: uint64(i + 1)})
 }
 
@@ -169,7 +169,7 @@ func (m *jobModel) isSuperseded(seq op.Sequence) bool {
 // unless retention has removed its dead job.
 func (m *jobModel) checkReplay(v machine.View, seq op.Sequence) {
 	g, _ := v.Group(m.group.id)
-	if original := m.message(int(seq) - 1).original; m.isSuperseded(seq) && v.NextKept(g.Topic, m.partition, original) == original {
+	if original := m.message(int(seq) - 1).original; m.isSuperseded(seq) && v.Retention().NextKept(g.Topic, m.partition, original) == original {
 		m.fail(checker.PropertyJobEnds, int(seq)-1, "it is leased, and is a retry of job %d, which a reset has run again", original)
 	}
 }

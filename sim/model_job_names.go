@@ -81,7 +81,7 @@ func (m *jobModel) awaitsName(i int) bool {
 // spares reports whether replace_keeps_due keeps a job from being replaced.
 func (m *jobModel) spares(v machine.View, i int) bool {
 	_, _, now := v.Applied()
-	isDue := m.jobs[i].state != jobFresh || m.isDue(i, now, v.Downtime())
+	isDue := m.jobs[i].state != jobFresh || m.isDue(i, now, v.Delays().Downtime())
 	return m.group.setting(op.SettingReplaceKeepsDue) != 0 && isDue && len(m.group.jobsNamed(m.jobs[i].name)) == 1
 }
 
@@ -162,7 +162,7 @@ func (q *queueWatch) nameOfNew(v machine.View, m *jobModel, o *op.Op) string {
 	// jobs were already retried or forgotten. So take the name from the state
 	// machine.
 	if letters := q.groups[o.Group]; o.Kind == op.KindMove && letters != nil && letters.models[o.Partition].resets > 0 {
-		return v.JobName(m.group.id, m.partition, op.Sequence(len(m.jobs)))
+		return v.Names().Of(m.group.id, m.partition, op.Sequence(len(m.jobs)))
 	}
 	dead := &m.group.models[o.Origin.Partition].jobs[o.Origin.Sequence-1]
 	if l := dead.letter; l.Topic != o.Topic || l.Partition != o.Partition || l.Sequence != o.Sequence {
@@ -197,7 +197,7 @@ func (m *jobModel) addNamed(v machine.View, o *op.Op, name string) {
 
 // compareName compares the name of a job with the machine's.
 func (m *jobModel) compareName(v machine.View, i int, got *machine.JobView) {
-	name := v.JobName(m.group.id, m.partition, op.Sequence(i+1))
+	name := v.Names().Of(m.group.id, m.partition, op.Sequence(i+1))
 	switch waits := m.awaitsName(i); {
 	case name != m.jobs[i].heldName():
 		m.fail(PropertyNames, i, "it is %v, and has the name %q in place of %q", got.State, name, m.jobs[i].heldName())

@@ -104,7 +104,7 @@ func (s *shadow) copyAll(v machine.View) {
 	for t, ok := v.NextTopic(0); ok; t, ok = v.NextTopic(t.ID) {
 		s.generations[t.ID] = t.Generation
 		for p := op.PartitionID(0); uint16(p) < t.Partitions && s.n.w.IsPlanned(t.ID); p++ {
-			l := &shadowLog{trimmed: uint64(v.FirstSeq(t.ID, p) - 1), last: uint64(v.LastSeq(t.ID, p)), gaps: v.Gaps(t.ID, p)}
+			l := &shadowLog{trimmed: uint64(v.FirstSeq(t.ID, p) - 1), last: uint64(v.LastSeq(t.ID, p)), gaps: v.Retention().Gaps(t.ID, p)}
 			if s.logs[stage.Partition(uint16(t.ID), uint16(p))] = l; !slices.Contains(s.n.w.TopicIDs, uint16(t.ID)) {
 				l.copyDeadLetters(v, t.ID, p)
 			}

@@ -61,7 +61,7 @@ func (e *Expiry) add(ctx context.Context, s *state, t machine.TopicView, p op.Pa
 	}
 	gone, to := v.FirstSeq(t.ID, p)-1, v.LastSeq(t.ID, p)
 	between := func(after, last op.Sequence) uint64 {
-		return uint64(last-after) - v.GapSet(t.ID, p).Count(after+1, last)
+		return uint64(last-after) - v.Retention().GapSet(t.ID, p).Count(after+1, last)
 	}
 	e.Messages += between(gone, to)
 	age := own.Get(setting, op.Unset)
@@ -84,7 +84,7 @@ func (e *Expiry) add(ctx context.Context, s *state, t machine.TopicView, p op.Pa
 	}
 	_, _, logTime := v.Applied()
 	for next, found := gone+1, false; next <= to; {
-		if next, found = v.NextDueAfter(t.ID, p, next, to, int64(logTime)-int64(age)); found {
+		if next, found = v.Retention().NextDueAfter(t.ID, p, next, to, int64(logTime)-int64(age)); found {
 			to = next - 1
 		}
 	}

@@ -209,11 +209,11 @@ func (x *publishedSearch) run(ctx context.Context) error {
 			x.noteWorkflows(t, p)
 		}
 		for _, p := range partitions {
-			if v.Kept(t.ID, p) == 0 {
+			if v.Retention().Kept(t.ID, p) == 0 {
 				continue
 			}
 			err := x.state.eachRecord(ctx, t.ID, p, func(rec *format.Record) bool {
-				if v.IsKept(t.ID, p, rec.Sequence) {
+				if v.Erasures().IsKept(t.ID, p, rec.Sequence) {
 					matcher.Match(t.ID, p, rec)
 				}
 				return true
@@ -238,12 +238,12 @@ func (x *publishedSearch) noteWorkflows(t machine.TopicView, p op.PartitionID) {
 	}
 }
 
-// note stands in for machine.View.Doomed. It always returns 0.
+// note stands in for machine.ErasureView.Doomed. It always returns 0.
 func (x *publishedSearch) note(topic op.TopicID, p op.PartitionID, seq op.Sequence, tags ...op.OwnerTag) uint32 {
 	v := x.state.view
 	for _, tag := range tags {
 		erasures := x.undecided[tag]
-		if len(erasures) == 0 || v.Doomed(topic, p, seq, tags...) != 0 || slices.ContainsFunc(tags, func(tag op.OwnerTag) bool { return x.erased[tag] }) {
+		if len(erasures) == 0 || v.Erasures().Doomed(topic, p, seq, tags...) != 0 || slices.ContainsFunc(tags, func(tag op.OwnerTag) bool { return x.erased[tag] }) {
 			continue
 		}
 		t, _ := v.Topic(topic.Source())

@@ -38,7 +38,7 @@ func (c *replicated) ownReport() cleanReport {
 
 // tick needs no timer, because the leader's entries cause enough turns.
 func (r *cleanReports) tick(c *replicated) {
-	if c.node.View().LastRemoved() == 0 || c.node.Phase() != host.Following || c.node.Now() < r.sendAt {
+	if c.node.View().Erasures().LastRemoved() == 0 || c.node.Phase() != host.Following || c.node.Now() < r.sendAt {
 		return
 	}
 	r.sendAt = c.node.Now().Add(reportEvery / 2)

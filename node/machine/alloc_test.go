@@ -49,7 +49,7 @@ func TestPublishAllocates(t *testing.T) {
 	}
 	runtime.ReadMemStats(&after)
 	per := float64(after.Mallocs-before.Mallocs) / n
-	t.Logf("%.5f allocations per publish, %d KiB of windows", per, p.l.v.WindowBytes()>>10)
+	t.Logf("%.5f allocations per publish, %d KiB of windows", per, p.l.v.Duplicates().WindowBytes()>>10)
 	if per >= 0.01 {
 		t.Fatalf("%.5f allocations per publish", per)
 	}

@@ -441,7 +441,7 @@ func (m *Machine) Digest() (d [16]byte) {
 		partitions := &t.partitions[dlq]
 		for p := partitions.Next(0); p != noPartition; p = partitions.Next(p + 1) {
 			if part := partitions.Find(p); part.last > 0 {
-				b = m.topics.appendPartition(b, partitionKey{id, p}, part, m.View().Gaps(id, p), m.topics.spentLettersOf(partitionKey{id, p}))
+				b = m.topics.appendPartition(b, partitionKey{id, p}, part, m.View().Retention().Gaps(id, p), m.topics.spentLettersOf(partitionKey{id, p}))
 				// Only due times that have not passed are digested. Sweep
 				// removes the others at different moments on each node (M11).
 				b = m.delays.pending[partitionKey{id, p}].digest(b, m.delayTime())

@@ -200,7 +200,7 @@ func (t *erasureTable) put(e Erasure) { t.all.Set(keyValue{Key: uint64(e.Number)
 
 // finishLoad derives the fields that follow the tables.
 func (t *erasureTable) finishLoad(v View) {
-	for e, ok := v.NextErasure(0); ok; e, ok = v.NextErasure(e.Number) {
+	for e, ok := v.Erasures().Next(0); ok; e, ok = v.Erasures().Next(e.Number) {
 		if e.State == ErasureRemoving {
 			t.removing = append(t.removing, e)
 		} else if e.State == ErasureRemoved {
@@ -238,11 +238,11 @@ func (m *Machine) changeErasure(o *op.Op, res *Result) {
 	e, _ := t.all.Get(keyValue{Key: uint64(c.Number)})
 	switch {
 	case c.Action == op.EraseBegin:
-		if _, res.Deduplicated = m.View().ErasureByID(c.Receipt.ID); res.Deduplicated {
+		if _, res.Deduplicated = m.View().Erasures().ByID(c.Receipt.ID); res.Deduplicated {
 			return
 		}
 		// The leader has checked this, but a publish may have come in between.
-		if _, _, isMerged := m.View().MergedJob(o); isMerged {
+		if _, _, isMerged := m.View().Duplicates().MergedJob(o); isMerged {
 			res.refuse(wire.CodeGroupExistsMismatch, "a job that the erasure would cancel"+TextMerged)
 			return
 		}
@@ -280,7 +280,7 @@ func (m *Machine) changeErasure(o *op.Op, res *Result) {
 func (m *Machine) beginErasure(r *op.Receipt) Erasure {
 	t, v := &m.erasures, m.View()
 	e := Erasure{Receipt: r, Number: uint32(t.all.LastKey().Key) + 1}
-	if oldest, _ := v.NextErasure(0); t.all.Len() >= ReceiptsMax && oldest.State == ErasureComplete {
+	if oldest, _ := v.Erasures().Next(0); t.all.Len() >= ReceiptsMax && oldest.State == ErasureComplete {
 		t.all.Delete(keyValue{Key: uint64(oldest.Number)})
 		t.byKey.Remove(oldest.keyPair())
 		delete(t.byID, oldest.ID)
@@ -340,17 +340,17 @@ func (m *Machine) tagsOf(r *op.Receipt) (tags []op.OwnerTag) {
 // eraseRules deletes the schedules and the limits of e's key in one topic.
 func (m *Machine) eraseRules(e *Erasure, id op.TopicID) {
 	v := m.View()
-	for _, name := range slices.Backward(v.SchedulesOfKey(id, e.Key)) {
+	for _, name := range slices.Backward(v.Erasures().SchedulesOfKey(id, e.Key)) {
 		m.timetables.replace(m.timetables.byTopic[id], name, nil)
 		e.Counts[ErasedSchedules]++
 		// A declaration stores only the name and a hash. A task's name tells
 		// nothing, and its item keeps running workers from adding the schedule.
-		if task := v.Declared(id, declaration.NewKey("", declaration.KindTask, name)); !task.Exists() {
-			m.putDeclared(v.declaredOf(id), string(declaration.NewKey("", declaration.KindSchedule, name)), "")
+		if task := v.Declarations().Item(id, declaration.NewKey("", declaration.KindTask, name)); !task.Exists() {
+			m.putDeclared(v.Declarations().declaredOf(id), string(declaration.NewKey("", declaration.KindSchedule, name)), "")
 		}
 	}
 	for _, reader := range slices.Concat(v.Readers(id), v.Readers(id.Twin())) {
-		if key := v.LimitedKeyOf(reader, e.Key); key != "" {
+		if key := v.Erasures().LimitedKeyOf(reader, e.Key); key != "" {
 			for _, c := range [...]op.LimitChange{{Key: key, Resume: true}, {Key: key}} {
 				m.setKeyLimits(m.groups.byID[reader], c, &Result{})
 			}
@@ -416,12 +416,12 @@ func (m *Machine) isMarked(number uint32, key partitionKey, seq op.Sequence) boo
 // that matches a record or a job with the given tags. It returns 0 if there is
 // none. A record matches if it is marked, or if it has the tag of the erasure's
 // key and is older than the erasure.
-func (v View) Doomed(topic op.TopicID, p op.PartitionID, seq op.Sequence, tags ...op.OwnerTag) uint32 {
+func (v ErasureView) Doomed(topic op.TopicID, p op.PartitionID, seq op.Sequence, tags ...op.OwnerTag) uint32 {
 	return v.NextDoomed(0, topic, p, seq, tags...)
 }
 
 // NextDoomed is Doomed for the erasures with a number above after.
-func (v View) NextDoomed(after uint32, topic op.TopicID, p op.PartitionID, seq op.Sequence, tags ...op.OwnerTag) uint32 {
+func (v ErasureView) NextDoomed(after uint32, topic op.TopicID, p op.PartitionID, seq op.Sequence, tags ...op.OwnerTag) uint32 {
 	t, key := &v.m.erasures, partitionKey{topic, p}
 	if len(t.removing) == 0 {
 		return 0
@@ -447,16 +447,16 @@ func (v View) NextDoomed(after uint32, topic op.TopicID, p op.PartitionID, seq o
 
 // IsOlder reports whether a record was appended before an erasure began. That
 // erasure must still be removing.
-func (v View) IsOlder(number uint32, topic op.TopicID, p op.PartitionID, seq op.Sequence) bool {
+func (v ErasureView) IsOlder(number uint32, topic op.TopicID, p op.PartitionID, seq op.Sequence) bool {
 	bound, hasGrown := v.m.erasures.places.Get(placeKey(number, partitionKey{topic, p}, 0))
 	return !hasGrown || uint64(seq) <= bound.value && v.m.isOfTopic(bound, topic)
 }
 
 // Removing returns how many erasures are in the state ErasureRemoving.
-func (v View) Removing() int { return len(v.m.erasures.removing) }
+func (v ErasureView) Removing() int { return len(v.m.erasures.removing) }
 
 // RemovingUpTo returns the numbers of those erasures, up to last.
-func (v View) RemovingUpTo(last uint32) (numbers []uint32) {
+func (v ErasureView) RemovingUpTo(last uint32) (numbers []uint32) {
 	for _, e := range v.m.erasures.removing {
 		if e.Number <= last {
 			numbers = append(numbers, e.Number)
@@ -467,7 +467,7 @@ func (v View) RemovingUpTo(last uint32) (numbers []uint32) {
 
 // LastRemoved returns the entry up to which the nodes must clean their files,
 // or 0 if no erasure waits for that.
-func (v View) LastRemoved() op.Number {
+func (v ErasureView) LastRemoved() op.Number {
 	if v.m.erasures.removed == 0 {
 		return 0
 	}
@@ -485,7 +485,7 @@ const (
 )
 
 // Holes returns the number of gaps in all partitions.
-func (v View) Holes() (n int) {
+func (v ErasureView) Holes() (n int) {
 	v.m.work.Visit(len(v.m.topics.gaps) / entriesPerVisit)
 	for _, gaps := range v.m.topics.gaps { // order-free: sums
 		n += gaps.Len()
@@ -494,35 +494,35 @@ func (v View) Holes() (n int) {
 }
 
 // HasRoomForHoles reports whether an erasure may add gaps to a partition.
-func (v View) HasRoomForHoles(t op.TopicID, p op.PartitionID) bool {
-	return !t.IsTwin() || v.m.settings.Version >= feature.LetterBlocks || v.GapSet(t, p).Len() < twinHolesMax
+func (v ErasureView) HasRoomForHoles(t op.TopicID, p op.PartitionID) bool {
+	return !t.IsTwin() || v.m.settings.Version >= feature.LetterBlocks || v.m.View().Retention().GapSet(t, p).Len() < twinHolesMax
 }
 
 // NextReader returns the first group of a topic with an id above after, or 0.
-func (v View) NextReader(t op.TopicID, after op.GroupID) op.GroupID {
-	readers := v.Readers(t)
+func (v ErasureView) NextReader(t op.TopicID, after op.GroupID) op.GroupID {
+	readers := v.m.View().Readers(t)
 	if at, _ := slices.BinarySearch(readers, after+1); at < len(readers) && after+1 != 0 {
 		return readers[at]
 	}
 	return 0
 }
 
-// HasErasures reports whether any erasure was ever begun.
-func (v View) HasErasures() bool { return v.m.erasures.removedAt != 0 || v.Removing() > 0 }
+// Any reports whether any erasure was ever begun.
+func (v ErasureView) Any() bool { return v.m.erasures.removedAt != 0 || v.Removing() > 0 }
 
-// Erasures returns how many erasures are remembered, and the newest's number.
-func (v View) Erasures() (count int, newest uint32) {
+// Count returns how many erasures are remembered, and the newest's number.
+func (v ErasureView) Count() (count int, newest uint32) {
 	return v.m.erasures.all.Len(), uint32(v.m.erasures.all.LastKey().Key)
 }
 
-// NextErasure returns the erasure with the lowest number above after.
-func (v View) NextErasure(after uint32) (Erasure, bool) {
+// Next returns the erasure with the lowest number above after.
+func (v ErasureView) Next(after uint32) (Erasure, bool) {
 	r, ok := v.m.erasures.all.Ceiling(keyValue{Key: uint64(after) + 1})
 	return r.Value, ok
 }
 
-// ErasureByID returns the erasure whose receipt has the given id.
-func (v View) ErasureByID(id [16]byte) (Erasure, bool) {
+// ByID returns the erasure whose receipt has the given id.
+func (v ErasureView) ByID(id [16]byte) (Erasure, bool) {
 	return v.m.erasures.all.Get(keyValue{Key: uint64(v.m.erasures.byID[id])})
 }
 
@@ -537,7 +537,7 @@ type Mark struct {
 
 // NextMark returns the row of an erasure that follows after, which may be zero.
 // Rows that are no marks are never open.
-func (v View) NextMark(after Mark) (Mark, bool) {
+func (v ErasureView) NextMark(after Mark) (Mark, bool) {
 	r, ok := v.m.erasures.places.Ceiling(placeKey(after.Number, partitionKey{after.Topic, after.Partition}, after.Sequence+1))
 	key := placeIn(r.Key)
 	isOpen := r.Key.Value != 0 && r.Value.value == 0 && v.m.isOfTopic(r.Value, key.topic)
@@ -545,8 +545,8 @@ func (v View) NextMark(after Mark) (Mark, bool) {
 }
 
 // SchedulesOfKey returns the names of a topic's schedules that have a key.
-func (v View) SchedulesOfKey(topic op.TopicID, key op.KeyDigest) (names []string) {
-	all := v.Schedules(topic, "")
+func (v ErasureView) SchedulesOfKey(topic op.TopicID, key op.KeyDigest) (names []string) {
+	all := v.m.View().Schedules().Of(topic, "")
 	v.m.work.Visit(len(all) / entriesPerVisit)
 	for _, s := range all {
 		if len(s.Key) > 0 && op.DigestKey([]byte(s.Key)) == key {
@@ -558,7 +558,7 @@ func (v View) SchedulesOfKey(topic op.TopicID, key op.KeyDigest) (names []string
 
 // LimitedKeyOf returns the text of a key if it has limits of its own in the
 // group id, or is paused there. Otherwise it returns "".
-func (v View) LimitedKeyOf(id op.GroupID, key op.KeyDigest) string {
+func (v ErasureView) LimitedKeyOf(id op.GroupID, key op.KeyDigest) string {
 	if g := v.m.groups.find(id); g.shared != nil {
 		if limited, ok := g.shared.keyLimits.byDigest[key]; ok {
 			return g.shared.keyLimits.text(limited)

@@ -24,7 +24,7 @@ func (m *Machine) removeErased(e *Erasure, key partitionKey, c *op.ErasureChange
 	t.holes = ""
 	for _, r := range c.Records {
 		seq := r.Sequence
-		isKept := v.IsKept(key.topic, key.partition, seq)
+		isKept := v.Erasures().IsKept(key.topic, key.partition, seq)
 		if seq == 0 || seq > p.last || isKept && (seq < x.First || seq > x.Last) {
 			continue
 		}
@@ -99,7 +99,7 @@ const stoppedMax = 4096
 func (m *Machine) eraseIn(e *Erasure, g *group, p op.PartitionID, seq op.Sequence) {
 	t, v, job := &m.erasures, m.View(), g.job(p, seq)
 	m.work.Visit(jobVisits)
-	isUnsettled := !v.Settled(g.id, p, seq) && v.IsKept(g.topic, p, seq)
+	isUnsettled := !v.Settled(g.id, p, seq) && v.Erasures().IsKept(g.topic, p, seq)
 	if g.shared == nil {
 		// A cursor that has not reached the message skips its hole.
 		if isUnsettled && seq < g.cursor(p).next {
@@ -128,7 +128,7 @@ func (m *Machine) eraseIn(e *Erasure, g *group, p op.PartitionID, seq op.Sequenc
 		m.markErased(e.Number, partitionKey{topic, p}, seq, p >= op.ResultsPartition)
 	}
 	mark(g.topic, p, seq)
-	v.CopiesOf(job, mark)
+	v.Erasures().CopiesOf(job, mark)
 	if m.workflows.Erase(job, mark) {
 		e.Counts[ErasedWorkflows]++
 	}
@@ -144,7 +144,7 @@ func (m *Machine) eraseIn(e *Erasure, g *group, p op.PartitionID, seq op.Sequenc
 // CopiesOf calls mark with the records that are erased with a job, apart from
 // its children: its retries, its hooks and its dead letter. The sequence may be
 // 0. The job's group must exist.
-func (v View) CopiesOf(job op.Origin, mark func(op.TopicID, op.PartitionID, op.Sequence)) {
+func (v ErasureView) CopiesOf(job op.Origin, mark func(op.TopicID, op.PartitionID, op.Sequence)) {
 	v.m.workflows.Relatives(job, func(other op.Origin) { mark(v.m.groups.byID[other.Group].topic, other.Partition, other.Sequence) })
 	g := v.m.groups.byID[job.Group]
 	if e := g.ends(job.Partition); e != nil {
@@ -157,10 +157,10 @@ func (v View) CopiesOf(job op.Origin, mark func(op.TopicID, op.PartitionID, op.S
 
 // NoteFreedChild adds the child of a marked workflow to that erasure.
 func (h host) NoteFreedChild(parent, child op.Origin) {
-	if h.Removing() == 0 || h.groupOf(parent) == nil || h.groupOf(child) == nil {
+	if h.Erasures().Removing() == 0 || h.groupOf(parent) == nil || h.groupOf(child) == nil {
 		return
 	}
-	if number := h.Doomed(h.groupOf(parent).topic, parent.Partition, parent.Sequence); number != 0 {
+	if number := h.Erasures().Doomed(h.groupOf(parent).topic, parent.Partition, parent.Sequence); number != 0 {
 		h.m.markErased(number, partitionKey{h.groupOf(child).topic, child.Partition}, child.Sequence, false)
 	}
 }
@@ -189,7 +189,7 @@ func (m *Machine) eraseInGroup(e *Erasure, o *op.Op) {
 // NextDeadJob returns the first dead job of a partition at or after from, or 0.
 // isStray says that it still has a name, but no dead letter that would tell
 // whose name that is. The group must exist.
-func (v View) NextDeadJob(from op.Origin) (_ op.Sequence, isStray bool) {
+func (v ErasureView) NextDeadJob(from op.Origin) (_ op.Sequence, isStray bool) {
 	e := v.m.groups.find(from.Group).ends(from.Partition)
 	if e == nil {
 		return 0, false
@@ -199,7 +199,7 @@ func (v View) NextDeadJob(from op.Origin) (_ op.Sequence, isStray bool) {
 	return r.last, ok && len(e.deadName(r.last, &name)) > 0 && !v.m.isStored(e.letter(r.last))
 }
 
-// doomedJob is View.Doomed for a job of a shared group, with the tags that its
+// doomedJob is ErasureView.Doomed for a job of a shared group, with the tags that its
 // lease has brought, and any others.
 func (m *Machine) doomedJob(job op.Origin, more op.OwnerTags) uint32 {
 	g := m.groups.find(job.Group)
@@ -207,13 +207,13 @@ func (m *Machine) doomedJob(job op.Origin, more op.OwnerTags) uint32 {
 		return 0
 	}
 	label := m.View().Label(job)
-	return m.View().Doomed(g.topic, job.Partition, job.Sequence, label.Own, label.Root, more.Own, more.Root)
+	return m.View().Erasures().Doomed(g.topic, job.Partition, job.Sequence, label.Own, label.Root, more.Own, more.Root)
 }
 
 // NameIsDoomed reports whether a publish with this name could be answered with
 // a job that an erasure is about to remove. Only the record has the tags of a
 // job that has not started. tagsOf returns them, or false if it cannot yet.
-func (v View) NameIsDoomed(topic op.TopicID, name []byte, tagsOf func(JobPlace) (op.OwnerTags, bool)) bool {
+func (v ErasureView) NameIsDoomed(topic op.TopicID, name []byte, tagsOf func(JobPlace) (op.OwnerTags, bool)) bool {
 	t, _ := v.m.topics.find(topic)
 	if v.Removing() == 0 || t == nil || v.m.defaultGroup(t) == nil {
 		return false
@@ -221,7 +221,7 @@ func (v View) NameIsDoomed(topic op.TopicID, name []byte, tagsOf func(JobPlace) 
 	g := v.m.defaultGroup(t)
 	for _, place := range v.m.jobsOfName(g, name) {
 		job, tags, isKnown := g.job(place.Partition, place.Sequence), op.OwnerTags{}, true
-		if v.Label(job) == (op.Label{}) && v.IsKept(topic, place.Partition, place.Sequence) {
+		if v.m.View().Label(job) == (op.Label{}) && v.IsKept(topic, place.Partition, place.Sequence) {
 			tags, isKnown = tagsOf(place)
 		}
 		if !isKnown || v.m.doomedJob(job, tags) != 0 {
@@ -239,7 +239,7 @@ func (m *Machine) isFenced(o *op.Op, res *Result) bool {
 	switch c := o.WorkflowChange(); {
 	case o.Kind == op.KindDeadLetter, o.Kind == op.KindRedrive, o.Kind == op.KindMove:
 		own := op.LabelOf(m.View().TopicDigest(o.Topic), o.Key, o.Headers).Own
-		number := m.View().Doomed(o.Topic, o.Partition, o.Sequence, own, inherited.Own, inherited.Root)
+		number := m.View().Erasures().Doomed(o.Topic, o.Partition, o.Sequence, own, inherited.Own, inherited.Root)
 		if number == 0 {
 			return false
 		}
@@ -312,8 +312,8 @@ func (m *Machine) sweepBridges(key partitionKey) {
 
 // Bridge returns seq, a link in a chain of results or history events. If that
 // record is erased, it returns the next older one of its chain instead, or 0.
-func (v View) Bridge(topic op.TopicID, p op.PartitionID, seq op.Sequence) op.Sequence {
-	for gaps := v.GapSet(topic, p); gaps.Has(seq); {
+func (v ErasureView) Bridge(topic op.TopicID, p op.PartitionID, seq op.Sequence) op.Sequence {
+	for gaps := v.m.View().Retention().GapSet(topic, p); gaps.Has(seq); {
 		row, _ := v.m.erasures.bridges.Get(placeKey(0, partitionKey{topic, p}, seq))
 		if seq = op.Sequence(row.value); !v.m.isOfTopic(row, topic) {
 			return 0
@@ -323,12 +323,12 @@ func (v View) Bridge(topic op.TopicID, p op.PartitionID, seq op.Sequence) op.Seq
 }
 
 // IsKept reports whether a record has not been removed.
-func (v View) IsKept(t op.TopicID, p op.PartitionID, seq op.Sequence) bool {
-	return v.NextKept(t, p, seq) == seq
+func (v ErasureView) IsKept(t op.TopicID, p op.PartitionID, seq op.Sequence) bool {
+	return v.m.View().Retention().NextKept(t, p, seq) == seq
 }
 
 // ErasedHoles returns the holes that the last EraseRemove has made.
-func (v View) ErasedHoles() op.Gaps { return v.m.erasures.holes }
+func (v ErasureView) ErasedHoles() op.Gaps { return v.m.erasures.holes }
 
 // checkErasures verifies the invariants of erasureTable (M37).
 func (m *Machine) checkErasures() error {
@@ -352,7 +352,7 @@ func (m *Machine) checkErasures() error {
 	}
 	for r, ok := t.bridges.Ceiling(keyValue{}); ok; r, ok = t.bridges.Ceiling(keyValue{r.Key.Key, r.Key.Value + 1}) {
 		at := placeIn(r.Key)
-		if r.Value.value >= r.Key.Value || m.isOfTopic(r.Value, at.topic) && m.View().IsKept(at.topic, at.partition, op.Sequence(r.Key.Value)) {
+		if r.Value.value >= r.Key.Value || m.isOfTopic(r.Value, at.topic) && m.View().Erasures().IsKept(at.topic, at.partition, op.Sequence(r.Key.Value)) {
 			return fmt.Errorf("machine: M37: a bridge at record %d of %v", r.Key.Value, at)
 		}
 	}

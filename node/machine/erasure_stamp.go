@@ -30,8 +30,8 @@ func (p *HandlerPublish) owner() (_ op.KeyDigest, ok bool) {
 
 // IsOvertaken reports whether an erasure that has begun after the delivery
 // Overtakes p. That erasure may be complete.
-func (v View) IsOvertaken(p *HandlerPublish) bool {
-	if _, newest := v.Erasures(); newest <= p.Stamp.Erasure {
+func (v ErasureView) IsOvertaken(p *HandlerPublish) bool {
+	if _, newest := v.Count(); newest <= p.Stamp.Erasure {
 		return false
 	}
 	key, ok := p.owner()
@@ -56,11 +56,11 @@ func (v View) IsOvertaken(p *HandlerPublish) bool {
 // Overtakes reports whether r matches both p and the job of p's handler. A job
 // that stays may publish with the erased key, as one does that announces the
 // deletion, or that imports a returning customer.
-func (v View) Overtakes(r *op.Receipt, p *HandlerPublish) bool {
+func (v ErasureView) Overtakes(r *op.Receipt, p *HandlerPublish) bool {
 	if key, ok := p.owner(); !ok || key != r.Key || r.Job != "" {
 		return false
 	}
 	tags := v.m.tagsOf(r)
 	isOfJob := func(tag op.OwnerTag) bool { return uint32(tag) == p.Stamp.Own || uint32(tag) == p.Stamp.Root }
-	return slices.Contains(tags, op.TagOf(v.TopicDigest(p.Topic), p.Key, p.Headers)) && slices.ContainsFunc(tags, isOfJob)
+	return slices.Contains(tags, op.TagOf(v.m.View().TopicDigest(p.Topic), p.Key, p.Headers)) && slices.ContainsFunc(tags, isOfJob)
 }

@@ -39,8 +39,8 @@ func TestErasureBeginsInOneStep(t *testing.T) {
 		began := time.Now()
 		q.apply(op.Op{Kind: op.KindErase, Erasure: &op.ErasureChange{Action: op.EraseBegin, Receipt: &op.Receipt{Key: op.DigestKey([]byte("absent"))}}})
 		t.Logf("%s: %v", c.what, time.Since(began))
-		if visits := q.v.Work().Turn().Entries; visits > work.StepMax || q.v.Removing() != 1 {
-			t.Errorf("%s: %d visits begin %d erasures", c.what, visits, q.v.Removing())
+		if visits := q.v.Work().Turn().Entries; visits > work.StepMax || q.v.Erasures().Removing() != 1 {
+			t.Errorf("%s: %d visits begin %d erasures", c.what, visits, q.v.Erasures().Removing())
 		}
 	}
 }

@@ -125,7 +125,7 @@ func (r *frozenReplay) apply(line string) error {
 	fmt.Fprintf(r.results, "%d %t %d %d %d\n", res.Code, res.Deduplicated, res.Cut, res.Gap.First, res.Gap.Last)
 	r.hashRecord(res.Append, nil)
 	r.hashRecord(res.StepRecord, nil)
-	for _, event := range r.m.View().HistoryRecords() {
+	for _, event := range r.m.View().History().Records() {
 		r.hashRecord(event.Append, event.Value)
 	}
 	return nil

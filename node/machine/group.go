@@ -225,7 +225,7 @@ func (m *Machine) resetGroup(o *op.Op, res *Result) {
 // reset to s: the first record from s on that retention has kept, or else the
 // sequence after the partition's last.
 func (v View) ResetSequence(t op.TopicID, p op.PartitionID, s op.Sequence) op.Sequence {
-	return min(v.NextKept(t, p, s), v.LastSeq(t, p)+1)
+	return min(v.Retention().NextKept(t, p, s), v.LastSeq(t, p)+1)
 }
 
 // findIdle returns the group with the given id. If the group does not exist or

@@ -279,8 +279,8 @@ func (m *Machine) skipsTracked(g *group, o *op.Op) bool {
 
 // DeferredBelow returns how many messages below seq group id has deferred in
 // partition p, that is, moved past without delivering them yet.
-func (v View) DeferredBelow(id op.GroupID, p op.PartitionID, seq op.Sequence) int {
-	_, c := v.cursor(id, p)
+func (v DelayView) DeferredBelow(id op.GroupID, p op.PartitionID, seq op.Sequence) int {
+	_, c := v.m.View().cursor(id, p)
 	if c == nil || c.deferred == nil {
 		return 0
 	}

@@ -37,7 +37,7 @@ func (m *Machine) setReplay(g *group, p op.PartitionID, r seqRange) {
 func (v View) IsReplayed(id op.GroupID, p op.PartitionID, seq op.Sequence) bool {
 	g := v.m.groups.find(id)
 	r := g.replay(p)
-	return seq != 0 && r.from <= seq && seq <= r.to && v.NextKept(g.topic, p, seq) == seq
+	return seq != 0 && r.from <= seq && seq <= r.to && v.Retention().NextKept(g.topic, p, seq) == seq
 }
 
 // IsSuperseded reports whether group id must skip message seq of partition p,

@@ -49,7 +49,7 @@ func (m *Machine) keepInHistory(g *group) op.LogMillis {
 
 // KeepsSteps reports whether the history of a group has the steps and the
 // results of its workflows.
-func (v View) KeepsSteps(id op.GroupID) bool { return v.m.keepInHistory(v.m.groups.find(id)) > 0 }
+func (v HistoryView) KeepsSteps(id op.GroupID) bool { return v.m.keepInHistory(v.m.groups.find(id)) > 0 }
 
 // HistoryRecord is an event of a job's history, which the node must append to
 // the store.
@@ -58,34 +58,34 @@ type HistoryRecord struct {
 	Value []byte
 }
 
-// HistoryRecords returns the history events that the last op has produced. The
+// Records returns the history events that the last op has produced. The
 // slice is borrowed until the next Apply.
-func (v View) HistoryRecords() []HistoryRecord { return v.m.events }
+func (v HistoryView) Records() []HistoryRecord { return v.m.events }
 
-// HistoryTerms returns the cluster-wide parameters of job histories that the
+// Terms returns the cluster-wide parameters of job histories that the
 // last op.KindHistory has set, or the zero value if there was no such op.
-func (v View) HistoryTerms() history.Terms { return v.m.history.Terms }
+func (v HistoryView) Terms() history.Terms { return v.m.history.Terms }
 
-// KeepsHistory reports whether group id records a history of its jobs' runs.
-func (v View) KeepsHistory(id op.GroupID) bool {
+// Keeps reports whether group id records a history of its jobs' runs.
+func (v HistoryView) Keeps(id op.GroupID) bool {
 	return v.m.history.HasTerms && v.m.history.KeepsHistory(id)
 }
 
-// History returns whether topic id records a job history, and which records and
+// Span returns whether topic id records a job history, and which records and
 // period that history covers.
-func (v View) History(id op.TopicID) history.Span { return v.m.history.Span(id) }
+func (v HistoryView) Span(id op.TopicID) history.Span { return v.m.history.Span(id) }
 
-// HistoryEntry returns the positions in the history of topic id at which a
+// Entry returns the positions in the history of topic id at which a
 // lookup of job seq in partition p starts to read.
-func (v View) HistoryEntry(id op.TopicID, p op.PartitionID, seq op.Sequence) history.Entry {
+func (v HistoryView) Entry(id op.TopicID, p op.PartitionID, seq op.Sequence) history.Entry {
 	e := v.m.history.Entry(id, p, seq)
 	e.LateRuns = v.m.limits.LateRuns
 	return e
 }
 
-// HistoryHasJob reports whether the history of topic id has recorded the
+// HasJob reports whether the history of topic id has recorded the
 // content of job at the time from or later. published is when the job was
 // published. Both times are in Unix ms.
-func (v View) HistoryHasJob(id op.TopicID, job JobPlace, published, from uint64) bool {
+func (v HistoryView) HasJob(id op.TopicID, job JobPlace, published, from uint64) bool {
 	return v.m.history.HasJob(id, job.Partition, job.Sequence, published, from)
 }

@@ -20,6 +20,10 @@ func (h host) Clock() workflows.Clock {
 	return workflows.Clock{Version: h.m.settings.Version, Number: h.m.number, LogTime: h.m.logTime, Now: workflows.Time(h.m.retryTime())}
 }
 
+func (h host) NextKept(id op.TopicID, p op.PartitionID, from op.Sequence) op.Sequence {
+	return h.Retention().NextKept(id, p, from)
+}
+
 func (h host) TopicPairs() int { return len(h.m.topics.pairs) }
 
 func (h host) HistorySpace() uint64 { return h.m.history.Terms.StepBytes }
@@ -193,7 +197,7 @@ func (h host) AppendEvent(id op.TopicID, timestamp uint64, value []byte, tags op
 	after := h.m.topics.partition(key).bytes
 	before := after - uint64((&op.Op{Value: value}).ContentSize())
 
-	size := min(h.HistoryTerms().SegmentBytes, max(before/historySegmentShare, historySegmentMin))
+	size := min(h.History().Terms().SegmentBytes, max(before/historySegmentShare, historySegmentMin))
 	shift := bits.Len64(size / 2)
 	// Begin a new segment when the total crosses a multiple of size, rounded
 	// down to a power of two. Events below first are erased, so also begin a
@@ -254,4 +258,4 @@ func (h host) exempt(job op.Origin) {
 	}
 }
 
-func (h host) IsOverBudget(job op.Origin) bool { return h.MeteredWait(job, 0) != nil }
+func (h host) IsOverBudget(job op.Origin) bool { return h.Budgets().MeteredWait(job, 0) != nil }

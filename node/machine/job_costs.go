@@ -69,7 +69,7 @@ func (q queue) keepReported(seq op.Sequence) {
 
 // ReportedCost returns the sum of the costs that the runs of job have reported.
 // ok is false if no report is known. The job's group must exist and be shared.
-func (v View) ReportedCost(job op.Origin) (sum uint64, ok bool) {
+func (v BudgetView) ReportedCost(job op.Origin) (sum uint64, ok bool) {
 	s := v.m.groups.find(job.Group).shared
 	note := s.queueIndex(job.Partition).note(noteReported, job.Sequence)
 	if costs := s.costs.Get(job.Partition); costs != nil {

@@ -198,7 +198,7 @@ func (m *Machine) sweepEnds() {
 // name.
 func (v View) OpsToSweepNames(now op.LogMillis) int {
 	t := &v.m.ends
-	if t.nameWords == 0 || t.runs == 0 || t.due.First().Key > uint64(now+v.Downtime()) {
+	if t.nameWords == 0 || t.runs == 0 || t.due.First().Key > uint64(now+v.Delays().Downtime()) {
 		return 0
 	}
 	return t.runs/sweepRuns + 2*t.due.Len()
@@ -227,7 +227,7 @@ func (m *Machine) isKnown(g *group, p op.PartitionID, kind endSet, r endRun, kee
 // isStored reports whether the record of a dead letter still exists.
 func (m *Machine) isStored(l workflows.Letter) bool {
 	t, _ := m.topics.find(l.Topic)
-	return t != nil && t.serial == l.Serial && m.View().NextKept(l.Topic, l.Partition, l.Sequence) == l.Sequence
+	return t != nil && t.serial == l.Serial && m.View().Retention().NextKept(l.Topic, l.Partition, l.Sequence) == l.Sequence
 }
 
 // isLive reports whether the dead letter l can still be redriven: its record

@@ -31,7 +31,7 @@ func newScheduled(t *testing.T, version uint8) *scheduled {
 // fire applies an occurrence, and reports whether the job is then ready.
 func (s *scheduled) fire() bool {
 	topic := s.topicOf(s.at.Group)
-	o := fireSchedule(topic, s.v.Schedule(topic, "s"))
+	o := fireSchedule(topic, s.v.Schedules().ByName(topic, "s"))
 	o.Name = []byte(wire.ScheduleJobName("s"))
 	s.must(o)
 	return s.job(s.at).State == wire.JobReady

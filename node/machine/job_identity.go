@@ -34,14 +34,14 @@ const (
 // jobs may be incomplete.
 func (m *Machine) jobsOfName(g *group, name []byte) []JobPlace {
 	published := m.jobsNamed(g, name)
-	jobs := append([]JobPlace{published.Started}, m.View().JobsRetried(g.id, string(name), namedJobsMax+1)...)
+	jobs := append([]JobPlace{published.Started}, m.View().Names().JobsRetried(g.id, string(name), namedJobsMax+1)...)
 	return slices.DeleteFunc(append(jobs, published.Unstarted), func(job JobPlace) bool { return job.Sequence == 0 })
 }
 
 // LivingJob returns the job with the given name that a publish with if_running
 // would join. It ignores a job that is cancelled but still running, because
 // that job would not consume a signal. Group id must exist and be shared.
-func (v View) LivingJob(id op.GroupID, name []byte) (op.Origin, bool) {
+func (v NameView) LivingJob(id op.GroupID, name []byte) (op.Origin, bool) {
 	return v.m.livingJob(v.m.groups.find(id), name, 0)
 }
 
@@ -63,9 +63,9 @@ func (m *Machine) isLiving(g *group, job JobPlace, wall uint64) bool {
 	return !m.View().IsCancelled(g.id, d.Delivery) && !m.isOverdue(g, job, wall)
 }
 
-// NameIsTaken reports whether the name that the job dead had now belongs to
+// IsTaken reports whether the name that the job dead had now belongs to
 // another job, which has not ended and is not cancelled.
-func (v View) NameIsTaken(dead op.Origin) bool {
+func (v NameView) IsTaken(dead op.Origin) bool {
 	var buf nameBuffer
 	_, taken := v.LivingJob(dead.Group, v.m.groups.find(dead.Group).ends(dead.Partition).deadName(dead.Sequence, &buf))
 	return taken
@@ -161,7 +161,7 @@ func (m *Machine) signalPublished(o *op.Op, job op.Origin, res *Result) bool {
 // FollowsCancel reports whether job is blocked because its publish cancelled
 // earlier jobs with the same name (if_running). It stays blocked until those
 // jobs and their on_cancel hooks have ended.
-func (v View) FollowsCancel(id op.GroupID, job JobPlace) bool {
+func (v NameView) FollowsCancel(id op.GroupID, job JobPlace) bool {
 	seq, behind := v.m.groups.find(id).holds(job.Partition).nextFor(holdForName, job.Sequence)
 	return seq == job.Sequence && behind == behindCancel
 }
@@ -169,7 +169,7 @@ func (v View) FollowsCancel(id op.GroupID, job JobPlace) bool {
 // awaitsHook reports whether job, which has the given name, is blocked until an
 // on_cancel hook of an earlier job with that name has ended.
 func (m *Machine) awaitsHook(g *group, job JobPlace, name []byte) bool {
-	return m.View().FollowsCancel(g.id, job) && m.workflows.HasHookNamed(g.id, hashName(name))
+	return m.View().Names().FollowsCancel(g.id, job) && m.workflows.HasHookNamed(g.id, hashName(name))
 }
 
 // releaseAfterHook is called when a hook has ended. It unblocks the jobs that

@@ -16,7 +16,7 @@ import (
 // two others, and a third would tell nothing more.
 const mergedTagsMax = 2
 
-// TextMerged follows the description of the job that View.MergedJob has found.
+// TextMerged follows the description of the job that DuplicateView.MergedJob has found.
 const TextMerged = " also stands for a publish with another key or none, which had the same name: " +
 	"erase when that job has ended, or set the option accept_loss to cancel that work too"
 
@@ -89,7 +89,7 @@ func (m *Machine) noteMerged(g *group, job JobPlace, tag op.OwnerTag) {
 // MergedJob returns an unfinished job that the EraseBegin o would cancel,
 // although a publish that it does not erase relies on that job. It finds
 // none unless o has SparesMerged.
-func (v View) MergedJob(o *op.Op) (_ op.TopicID, _ JobPlace, ok bool) {
+func (v DuplicateView) MergedJob(o *op.Op) (_ op.TopicID, _ JobPlace, ok bool) {
 	if !o.Erasure.SparesMerged {
 		return 0, JobPlace{}, false
 	}

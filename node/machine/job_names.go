@@ -305,23 +305,24 @@ func (g *group) countNames() (c NameCounts) {
 	return c
 }
 
-// Names returns how much of wire.MaxNamedJobs and wire.MaxJobNamesBytes is
+// Counts returns how much of wire.MaxNamedJobs and wire.MaxJobNamesBytes is
 // used.
-func (v View) Names() NameCounts { return v.m.names }
+func (v NameView) Counts() NameCounts { return v.m.names }
 
-// NamesOf returns the number and the total length of the job names in group id.
-func (v View) NamesOf(id op.GroupID) NameCounts { return v.m.groups.find(id).countNames() }
+// CountsOf returns the number and the total length of the job names in group
+// id.
+func (v NameView) CountsOf(id op.GroupID) NameCounts { return v.m.groups.find(id).countNames() }
 
-// JobName returns the name of a job, or "" if the job has no name or has ended.
+// Of returns the name of a job, or "" if the job has no name or has ended.
 // Group id must exist.
-func (v View) JobName(id op.GroupID, p op.PartitionID, seq op.Sequence) string {
+func (v NameView) Of(id op.GroupID, p op.PartitionID, seq op.Sequence) string {
 	var buf nameBuffer
 	return string(v.m.groups.find(id).names(p).nameOf(seq, &buf))
 }
 
 // JobsNamed returns the published jobs that have the given name. Group id must
 // exist and be shared.
-func (v View) JobsNamed(id op.GroupID, name string) NamedJobs {
+func (v NameView) JobsNamed(id op.GroupID, name string) NamedJobs {
 	return v.m.jobsNamed(v.m.groups.find(id), []byte(name))
 }
 
@@ -470,7 +471,7 @@ func keptJobID(t *topic, o *op.Op) op.MessageID {
 // Publish o was answered, if that job is in another partition than o and the
 // publish was at most RetryIDMillis ago. It reads only the topic, partition,
 // producer id and producer sequence of o.
-func (v View) KeptJob(o *op.Op, now op.LogMillis) (StoredView, bool) {
+func (v DuplicateView) KeptJob(o *op.Op, now op.LogMillis) (StoredView, bool) {
 	t, _ := v.m.topics.find(o.Topic)
 	return v.Stored(keptJobID(t, o), now)
 }
@@ -508,7 +509,7 @@ func (m *Machine) admitsRetried(o *op.Op, to op.TopicID, res *Result) bool {
 	case !keeps:
 	case !m.names.hasRoom(name, false):
 		res.refuse(wire.CodeQuotaExceeded, limits.TextNames)
-	case joboption.IfRunning.In(o.Headers) != nil && m.View().NameIsTaken(o.Origin):
+	case joboption.IfRunning.In(o.Headers) != nil && m.View().Names().IsTaken(o.Origin):
 		res.refuse(wire.CodeGroupExistsMismatch, TextNameTaken)
 	}
 	return res.Code == wire.CodeOK
@@ -636,7 +637,7 @@ func (m *Machine) takeName(g *group, job JobPlace) {
 // JobsRetried returns the retried jobs that have the given name, limited to
 // most jobs. The job that is next to start comes first. Group id must exist and
 // be shared.
-func (v View) JobsRetried(id op.GroupID, name string, most int) []JobPlace {
+func (v NameView) JobsRetried(id op.GroupID, name string, most int) []JobPlace {
 	g, text := v.m.groups.find(id), []byte(name)
 	first, _ := v.m.lineOf(g, text)
 	if first.Sequence == 0 || most < 1 {

@@ -178,7 +178,7 @@ func (q *namedQueue) start() *namedJob {
 	}
 	j, view := q.at(next.Partition, next.Sequence), q.v.Queue(q.group, next.Partition)
 	step := op.Step{Partition: next.Partition, Sequence: next.Sequence, Receive: op.ReceiveID(q.id), LeaseMillis: wire.MaxLeaseMillis}
-	if delayed, _ := q.v.NotDue(1, next.Partition, next.Sequence, q.h.LogTime, 1); delayed > 0 || view.IsOnHold(next.Sequence) {
+	if delayed, _ := q.v.Delays().NotDue(1, next.Partition, next.Sequence, q.h.LogTime, 1); delayed > 0 || view.IsOnHold(next.Sequence) {
 		step.Action = op.ActionDefer
 		q.deal(step)
 		return q.start()
@@ -268,7 +268,7 @@ func (q *namedQueue) compare(t *rapid.T) {
 	for _, j := range q.jobs {
 		got, _ := q.v.Job(q.group, j.Partition, j.Sequence, q.h.LogTime)
 		wrong := got.State == wire.JobReady && q.waits(j) || got.State == wire.JobBlocked && !q.waits(j) && !q.byKey
-		if name := q.v.JobName(q.group, j.Partition, j.Sequence); wrong || got.State.Ended() || name != j.name {
+		if name := q.v.Names().Of(q.group, j.Partition, j.Sequence); wrong || got.State.Ended() || name != j.name {
 			t.Fatalf("%+v is %v, with the name %q", j, got.State, name)
 		}
 		if got.State == wire.JobBlocked && q.v.NextJob(q.group, j.Partition, got.State, JobPosition{Sequence: j.Sequence}, q.h.LogTime).Sequence != j.Sequence {
@@ -278,8 +278,8 @@ func (q *namedQueue) compare(t *rapid.T) {
 			want = NameCounts{want.Jobs + 1, want.Bytes + len(j.name)}
 		}
 	}
-	if q.v.Names() != want {
-		t.Fatalf("%+v, want %+v", q.v.Names(), want)
+	if q.v.Names().Counts() != want {
+		t.Fatalf("%+v, want %+v", q.v.Names().Counts(), want)
 	}
 }
 
@@ -333,7 +333,7 @@ func TestSuccessorBlocks(t *testing.T) {
 		if n.Blocked+n.Ready != 2 || (n.Ready == 0) != byKey || n.OldestBlocked != second.Sequence || (q.start() == behind) == byKey {
 			t.Errorf("by key %t: %+v", byKey, n)
 		}
-		if q.answer(first, op.KindNack, op.NackReject); q.v.JobName(q.group, 0, first.Sequence) != "" {
+		if q.answer(first, op.KindNack, op.NackReject); q.v.Names().Of(q.group, 0, first.Sequence) != "" {
 			t.Error("a dead job has its name")
 		}
 		if q.end(func(j *namedJob) bool { return j == first }); q.start() != second {
@@ -360,7 +360,7 @@ func TestUnseenJobHasNotStarted(t *testing.T) {
 	replace := namedOp("n", 1)
 	replace.Replace = true
 	third := placeOf(q.must(replace))
-	if got := q.v.JobsNamed(q.group, "n"); got != (NamedJobs{first.JobPlace, third}) {
+	if got := q.v.Names().JobsNamed(q.group, "n"); got != (NamedJobs{first.JobPlace, third}) {
 		t.Errorf("%+v", got)
 	}
 }
@@ -381,7 +381,7 @@ func TestRepeatOfNamedPublish(t *testing.T) {
 		q.jobs[0].JobPlace = placeOf(first)
 		q.start()
 		next := q.enqueue("n", "")
-		if again := q.must(o); placeOf(again) != placeOf(first) || !again.Deduplicated || q.v.JobsNamed(q.group, "n").Unstarted != next.JobPlace {
+		if again := q.must(o); placeOf(again) != placeOf(first) || !again.Deduplicated || q.v.Names().JobsNamed(q.group, "n").Unstarted != next.JobPlace {
 			t.Errorf("case %d: %+v, and then %+v", i, first, again)
 		}
 	}
@@ -414,11 +414,11 @@ func TestNamesAreFreed(t *testing.T) {
 	for i := range 2 * DropMax {
 		q.m.Apply(&q.h, new(namedOp(fmt.Sprint(i), 0)), &Result{})
 	}
-	if res := q.must(op.Op{Kind: op.KindDrop, Topic: 1, Group: q.group, Sequence: 2 * DropMax}); res.Sequence != DropMax || q.v.Names().Jobs != DropMax {
-		t.Errorf("%+v, %+v", res, q.v.Names())
+	if res := q.must(op.Op{Kind: op.KindDrop, Topic: 1, Group: q.group, Sequence: 2 * DropMax}); res.Sequence != DropMax || q.v.Names().Counts().Jobs != DropMax {
+		t.Errorf("%+v, %+v", res, q.v.Names().Counts())
 	}
-	if q.must(op.Op{Kind: op.KindTopicDelete, Name: []byte("jobs")}); q.v.Names() != (NameCounts{}) {
-		t.Errorf("%+v", q.v.Names())
+	if q.must(op.Op{Kind: op.KindTopicDelete, Name: []byte("jobs")}); q.v.Names().Counts() != (NameCounts{}) {
+		t.Errorf("%+v", q.v.Names().Counts())
 	}
 }
 
@@ -436,8 +436,8 @@ func TestDeadNamesAreBounded(t *testing.T) {
 	q.m.Apply(&q.h, &op.Op{Kind: op.KindNack, Reason: op.NackReject, Group: q.group, Sequence: j.Sequence, Delivery: j.delivery}, &Result{})
 	q.m.ends.nameWords = 1
 	q.kill(j, true)
-	if q.retryAll(nil); q.v.Names().Jobs != 1 || q.m.ends.nameWords != 0 {
-		t.Errorf("%+v, and %d words of dead jobs", q.v.Names(), q.m.ends.nameWords)
+	if q.retryAll(nil); q.v.Names().Counts().Jobs != 1 || q.m.ends.nameWords != 0 {
+		t.Errorf("%+v, and %d words of dead jobs", q.v.Names().Counts(), q.m.ends.nameWords)
 	}
 }
 

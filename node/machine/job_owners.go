@@ -54,7 +54,7 @@ func (m *Machine) rememberID(o *op.Op, a *Append) {
 
 // StoredFor returns the record that a publish with the message id and the given
 // headers would repeat, at the log time now.
-func (v View) StoredFor(id op.MessageID, headers []byte, now op.LogMillis) (StoredView, bool) {
+func (v DuplicateView) StoredFor(id op.MessageID, headers []byte, now op.LogMillis) (StoredView, bool) {
 	if owner := v.m.ownerIn(headers); owner.Task != 0 {
 		for _, task := range append([]uint64{owner.Task, ^owner.Task}, owner.Shared...) {
 			if first, ok := v.Stored(id.OfTask(task), now); ok {

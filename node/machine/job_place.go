@@ -31,7 +31,7 @@ func (m *Machine) unsettledJob(g *group, p op.PartitionID, seq op.Sequence, now 
 			j.State, j.Due = wire.JobRetrying, d.Due
 		}
 	} else if due := m.delayOf(g, p, &c, seq); due > m.delayTimeAt(now) && due != dueBlocked {
-		j.State, j.Due = wire.JobDelayed, v.logTimeOf(due)
+		j.State, j.Due = wire.JobDelayed, v.Delays().logTimeOf(due)
 	}
 	if j.State == wire.JobReady && (g.shared.byKey || !g.holds(p).isEmpty()) && v.Blocked(g.id, p, seq) {
 		j.State = wire.JobBlocked
@@ -197,7 +197,7 @@ func (m *Machine) nextAhead(g *group, p op.PartitionID, from op.Sequence, undela
 	key := partitionKey{g.topic, p}
 	from = m.skipSettled(g, p, from)
 	if undelayed {
-		from = m.View().firstUndelayed(key, from)
+		from = m.View().Retention().firstUndelayed(key, from)
 	}
 	if from > m.topics.lastSeq(g.topic, p) {
 		return 0

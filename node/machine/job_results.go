@@ -89,9 +89,9 @@ func (e *ends) noteResult(seq op.Sequence, keep op.LogMillis, now delayTime) {
 	}
 }
 
-// HadResult reports whether the job seq, which is done, has stored a result,
+// Had reports whether the job seq, which is done, has stored a result,
 // even if that has expired. Group id must exist.
-func (v View) HadResult(id op.GroupID, p op.PartitionID, seq op.Sequence) bool {
+func (v ResultView) Had(id op.GroupID, p op.PartitionID, seq op.Sequence) bool {
 	e := v.m.groups.find(id).ends(p)
 	return e != nil && e.detail(setHadResult, seq/ResultBlock)>>(seq%ResultBlock)&1 != 0
 }
@@ -136,22 +136,19 @@ func (m *Machine) keepsChains(g *group, e *ends) bool {
 	return e.sets[setResults].Len() == e.sets[setResultsByAge].Len()
 }
 
-// NewestResult returns the record of op.ResultsPartition at which the search
+// Newest returns the record of op.ResultsPartition at which the search
 // for the result of job seq begins. It returns 0 if no job of the same block
 // has a result. Group id must exist.
-func (v View) NewestResult(id op.GroupID, p op.PartitionID, seq op.Sequence) op.Sequence {
+func (v ResultView) Newest(id op.GroupID, p op.PartitionID, seq op.Sequence) op.Sequence {
 	if e := v.m.groups.find(id).ends(p); e != nil {
 		return e.newestResult(seq)
 	}
 	return 0
 }
 
-// Results returns how many results of a topic's jobs are stored.
-func (v View) Results(t op.TopicID) uint64 { return v.Kept(t, op.ResultsPartition) }
-
-// ResultChains returns how much of ResultChainsMax is used.
-func (v View) ResultChains() int { return v.m.ends.chains }
+// Chains returns how much of ResultChainsMax is used.
+func (v ResultView) Chains() int { return v.m.ends.chains }
 
 // KeepFinished returns the setting keep_finished_ms in force for group id,
 // which must exist.
-func (v View) KeepFinished(id op.GroupID) op.LogMillis { return v.m.keepFinished(v.m.groups.find(id)) }
+func (v ResultView) KeepFinished(id op.GroupID) op.LogMillis { return v.m.keepFinished(v.m.groups.find(id)) }

@@ -37,7 +37,7 @@ func (q *resultQueue) ackOp(seq op.Sequence) op.Op {
 func (q *resultQueue) hasHeads(t *testing.T, want ...op.Sequence) {
 	t.Helper()
 	for block, head := range want {
-		if got := q.v.NewestResult(q.group, 0, op.Sequence(block*ResultBlock+1)); got != head {
+		if got := q.v.Results().Newest(q.group, 0, op.Sequence(block*ResultBlock+1)); got != head {
 			t.Errorf("the chain of block %d begins at %d, want %d", block, got, head)
 		}
 	}
@@ -64,8 +64,8 @@ func TestResultChains(t *testing.T) {
 
 	q.must(op.Op{Kind: op.KindTrim, Topic: 1, Partition: op.ResultsPartition, Sequence: 4})
 	q.hasHeads(t, 5, 0, 0)
-	if res := q.must(op.Op{Kind: op.KindTrim, Topic: 1, Partition: op.ResultsPartition, Sequence: 5}); res.Cut != 5 || q.v.ResultChains() != 0 {
-		t.Errorf("%+v, and %d chains", res, q.v.ResultChains())
+	if res := q.must(op.Op{Kind: op.KindTrim, Topic: 1, Partition: op.ResultsPartition, Sequence: 5}); res.Cut != 5 || q.v.Results().Chains() != 0 {
+		t.Errorf("%+v, and %d chains", res, q.v.Results().Chains())
 	}
 }
 

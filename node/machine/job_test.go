@@ -349,7 +349,7 @@ func (q *trackedQueue) free(t *rapid.T) {
 	last := op.Sequence(len(q.jobs))
 	first, _ := q.draw(t, func(j *trackedJob) bool { return j.state.Ended() })
 	x := op.Gap{First: first, Last: first + op.Sequence(rapid.IntRange(0, 2).Draw(t, "more"))}
-	if x.First <= q.v.FirstSeq(1, 0) || x.Last >= last || q.v.HasDelayed(1, 0, x) {
+	if x.First <= q.v.FirstSeq(1, 0) || x.Last >= last || q.v.Retention().HasDelayed(1, 0, x) {
 		t.Skip("no gap can be there")
 	}
 	o := op.NewGap(1, 0, x)

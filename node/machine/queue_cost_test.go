@@ -87,7 +87,7 @@ func (q *pricedQueue) want(after op.LogMillis, jobs ...op.Origin) {
 func (q *pricedQueue) wantBalance(want int64) {
 	q.t.Helper()
 	// The bucket without a rate has none.
-	if got := q.v.GroupLimit(q.group, q.h.LogTime).Balance + q.v.KeyLimit(q.group, "k", q.h.LogTime).Balance; got != want {
+	if got := q.v.Budgets().GroupLimit(q.group, q.h.LogTime).Balance + q.v.Budgets().KeyLimit(q.group, "k", q.h.LogTime).Balance; got != want {
 		q.t.Fatalf("the balance is %d, want %d", got, want)
 	}
 }
@@ -316,8 +316,8 @@ func TestKeyLimits(t *testing.T) {
 	}
 
 	listed := map[string]bool{}
-	for key := q.v.NextLimitedKey(q.group, ""); key != ""; key = q.v.NextLimitedKey(q.group, key) {
-		listed[key] = q.v.KeyLimit(q.group, key, 0).Own
+	for key := q.v.Budgets().NextLimitedKey(q.group, ""); key != ""; key = q.v.Budgets().NextLimitedKey(q.group, key) {
+		listed[key] = q.v.Budgets().KeyLimit(q.group, key, 0).Own
 	}
 	if len(listed) != 3 || !listed[long] || !listed["fast"] || !listed["endless"] {
 		t.Errorf("the keys with limits are %v", listed)

@@ -245,8 +245,8 @@ type LimitView struct {
 
 // GroupLimit returns the limits of the whole group id, with its balance at now.
 // The group must exist and be shared.
-func (v View) GroupLimit(id op.GroupID, now op.LogMillis) LimitView {
-	value := func(s op.Setting) uint64 { return v.GroupSetting(id, s, s.Info().Default) }
+func (v BudgetView) GroupLimit(id op.GroupID, now op.LogMillis) LimitView {
+	value := func(s op.Setting) uint64 { return v.m.View().GroupSetting(id, s, s.Info().Default) }
 	l := LimitView{Rate: value(op.SettingMaxRate), Burst: value(op.SettingMaxBurst), Running: value(op.SettingMaxRunning)}
 	g := v.m.groups.find(id)
 	l.Paused = v.m.policyOf(g).paused
@@ -258,7 +258,7 @@ func (v View) GroupLimit(id op.GroupID, now op.LogMillis) LimitView {
 
 // KeyLimit returns the limits in force for the key text in the shared group id,
 // with its balance at now. An empty text stands for the jobs without a key.
-func (v View) KeyLimit(id op.GroupID, text string, now op.LogMillis) LimitView {
+func (v BudgetView) KeyLimit(id op.GroupID, text string, now op.LogMillis) LimitView {
 	g, key := v.m.groups.find(id), idOfKey(text)
 	value := func(s op.Setting) uint64 { return v.m.keySetting(g, key, s) }
 	l := LimitView{
@@ -274,7 +274,7 @@ func (v View) KeyLimit(id op.GroupID, text string, now op.LogMillis) LimitView {
 // IsLimited reports whether any rate limit, or any limit on running, started or
 // unsettled jobs, applies to the jobs with the given key. Group id must exist
 // and be shared.
-func (v View) IsLimited(id op.GroupID, key []byte) bool {
+func (v BudgetView) IsLimited(id op.GroupID, key []byte) bool {
 	g := v.m.groups.find(id)
 	p := v.m.policyOf(g)
 	if p.rate.limits() || p.maxRunning > 0 || p.maxStarted > 0 || p.maxUnsettled > 0 {
@@ -290,7 +290,7 @@ func (v View) IsLimited(id op.GroupID, key []byte) bool {
 // NextLimitedKey iterates over the keys of the shared group id that have limits
 // of their own or are paused, in the order of their hashes. It returns the key
 // that follows after, or "" at the end. Pass "" to get the first key.
-func (v View) NextLimitedKey(id op.GroupID, after string) string {
+func (v BudgetView) NextLimitedKey(id op.GroupID, after string) string {
 	t := &v.m.groups.find(id).shared.keyLimits
 	p, _ := t.slots.Ceiling(keyValue{Key: slotOfKey(idOfKey(after), 1<<slotBits-1)})
 	return t.text(keyID(p.Key >> slotBits))

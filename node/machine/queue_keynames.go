@@ -44,7 +44,7 @@ func (m *Machine) nameOfKey(g *group, key keyID) (text string, ok bool) {
 // full, those that take longest to refill first. It examines at most the number
 // of keys given by most. Keys whose original string this node does not know are
 // not listed, but counted in unnamed. "" stands for the jobs without a key.
-func (v View) UsedKeys(id op.GroupID, most int, now op.LogMillis) (keys []string, unnamed int) {
+func (v BudgetView) UsedKeys(id op.GroupID, most int, now op.LogMillis) (keys []string, unnamed int) {
 	g := v.m.groups.find(id)
 	l, at := g.shared.limiters[limiterOfKeys], keyValue{Key: math.MaxUint64}
 	if l == nil {

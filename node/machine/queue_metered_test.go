@@ -35,7 +35,7 @@ func TestMeteredStepsWait(t *testing.T) {
 			q.wantMeter(job, true)
 		}
 		q.wantBalance(-5) // b has reported nothing, and got its estimate back once
-		if wait := q.v.BudgetWait(a, q.prices[a], q.h.LogTime, 0); wait == nil || wait.WaitMs != 6000 {
+		if wait := q.v.Budgets().Wait(a, q.prices[a], q.h.LogTime, 0); wait == nil || wait.WaitMs != 6000 {
 			q.t.Fatalf("it waits for %+v", wait)
 		}
 		q.want(5999)
@@ -89,7 +89,7 @@ func TestReportedCostsAreKept(t *testing.T) {
 	}
 	q.want(0)
 	for i, want := range []string{"10 true", "0 false", "1 true", "0 true"} {
-		if got := fmt.Sprint(q.v.ReportedCost(jobs[i])); got != want {
+		if got := fmt.Sprint(q.v.Budgets().ReportedCost(jobs[i])); got != want {
 			t.Errorf("job %d has the cost %s, want %s", i, got, want)
 		}
 	}
@@ -167,7 +167,7 @@ func TestUsedKeys(t *testing.T) {
 	}
 	q.dispatch(0)
 	for lost := range 2 {
-		keys, unnamed := q.v.UsedKeys(q.group, 10, q.h.LogTime+1000)
+		keys, unnamed := q.v.Budgets().UsedKeys(q.group, 10, q.h.LogTime+1000)
 		if !slices.Equal(keys, []string{"debtor", "own", ""}[lost:]) || unnamed != lost {
 			t.Errorf("the used keys are %q, and %d more", keys, unnamed)
 		}

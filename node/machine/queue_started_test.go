@@ -19,7 +19,7 @@ func (l *workflowLog) wantNoStart(job op.Origin) {
 	l.want("the next job", l.next(job.Group).Sequence, op.Sequence(0))
 	l.want("leases", l.must(l.lease(job)).Count, uint64(0))
 	l.want("startable", l.v.Startable(job.Group, 1, l.h.LogTime), uint64(0))
-	l.want("full", l.v.Limits(job.Group, l.h.LogTime).StartedFull, true)
+	l.want("full", l.v.Budgets().Limits(job.Group, l.h.LogTime).StartedFull, true)
 }
 
 func (l *workflowLog) wantRejected(parent op.Origin) {
@@ -106,7 +106,7 @@ func TestMaxStartedAddedLater(t *testing.T) {
 	l.must(l.change(sleeping, op.WorkflowWaitSignal, "nap", op.WorkflowChange{Millis: op.NoTimeout}))
 	child := l.fanOut(waiting, 1)[0]
 	counts := func() [2]int {
-		limits := l.v.Limits(g, l.h.LogTime)
+		limits := l.v.Budgets().Limits(g, l.h.LogTime)
 		return [2]int{limits.InProgress, limits.Exempt}
 	}
 

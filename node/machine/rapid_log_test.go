@@ -72,7 +72,7 @@ func (w *world) Publish(*rapid.T) {
 }
 
 func (w *world) publish(o op.Op) {
-	verdict := w.v.Dedup(o.Topic, o.Partition, o.ProducerID, max(o.ProducerSeq, 1))
+	verdict := w.v.Duplicates().Dedup(o.Topic, o.Partition, o.ProducerID, max(o.ProducerSeq, 1))
 	res := w.apply(o)
 	code, dup := w.md.publish(&o)
 	if o.ProducerID > 0 && o.ProducerSeq > 0 {
@@ -112,7 +112,7 @@ func (w *world) publish(o op.Op) {
 func (w *world) Forget(*rapid.T) {
 	w.h.LogTime += 300_000
 	o := op.Op{Kind: op.KindForgetProducer, Topic: 1, Partition: op.PartitionID(w.pick("part", 2)), ProducerID: uint64(1 + w.pick("pid", 3))}
-	if t, p, id, ok := w.v.ForgetCandidate(w.h.LogTime); ok {
+	if t, p, id, ok := w.v.Duplicates().ForgetCandidate(w.h.LogTime); ok {
 		o.Topic, o.Partition, o.ProducerID = t, p, id
 		idle := w.md.part(t, p).producers[id]
 		for _, t := range w.md.topics {

@@ -171,8 +171,8 @@ func (w *world) check() {
 			w.checkTopic(t)
 		}
 	}
-	if w.v.Groups() != len(w.md.groups) || w.v.WindowBytes() != w.md.cost() {
-		w.Fatalf("%d groups, %d of windows; want %d, %d", w.v.Groups(), w.v.WindowBytes(), len(w.md.groups), w.md.cost())
+	if w.v.Groups() != len(w.md.groups) || w.v.Duplicates().WindowBytes() != w.md.cost() {
+		w.Fatalf("%d groups, %d of windows; want %d, %d", w.v.Groups(), w.v.Duplicates().WindowBytes(), len(w.md.groups), w.md.cost())
 	}
 	for id, g := range w.md.groups {
 		gv, _ := w.v.Group(id)

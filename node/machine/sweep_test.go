@@ -164,10 +164,10 @@ func TestSweepWindows(t *testing.T) {
 		}
 		remove := func() {
 			l.must(op.Op{Kind: op.KindTopicDelete, Name: []byte("t")})
-			if l.v.Producers() != 0 || l.v.WindowBytes() != 0 {
-				t.Fatalf("%d producers, %d bytes", l.v.Producers(), l.v.WindowBytes())
+			if l.v.Duplicates().Producers() != 0 || l.v.Duplicates().WindowBytes() != 0 {
+				t.Fatalf("%d producers, %d bytes", l.v.Duplicates().Producers(), l.v.Duplicates().WindowBytes())
 			}
-			if _, _, _, ok := l.v.ForgetCandidate(1 << 40); ok {
+			if _, _, _, ok := l.v.Duplicates().ForgetCandidate(1 << 40); ok {
 				t.Fatal("a removed window is to be forgotten")
 			}
 			l.refused(wire.CodeSeqExpired, op.Op{Kind: op.KindForgetProducer, Topic: id, ProducerID: 1})

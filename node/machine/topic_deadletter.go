@@ -105,7 +105,7 @@ func (m *Machine) redrive(o *op.Op, res *Result) {
 		return
 	}
 	key := partitionKey{o.Topic, o.Partition}
-	if o.Sequence > 0 && m.View().NextKept(o.Topic, o.Partition, o.Sequence) != o.Sequence {
+	if o.Sequence > 0 && m.View().Retention().NextKept(o.Topic, o.Partition, o.Sequence) != o.Sequence {
 		res.Deduplicated = true // retention has removed the letter meanwhile; succeed, so that the redrive continues
 		return
 	}

@@ -195,7 +195,7 @@ func (m *Machine) checkDeclared() error {
 }
 
 // declaredOf returns a topic's items. A built-in dead-letter topic has none.
-func (v View) declaredOf(id op.TopicID) *declaredList {
+func (v DeclarationView) declaredOf(id op.TopicID) *declaredList {
 	if t, dlq := v.m.topics.find(id); t != nil && dlq == 0 {
 		return &t.declared
 	}
@@ -204,8 +204,8 @@ func (v View) declaredOf(id op.TopicID) *declaredList {
 
 var noneDeclared declaredList
 
-// Declared returns an item of a topic, or the zero Item.
-func (v View) Declared(topic op.TopicID, key declaration.Key) declaration.Item {
+// Item returns an item of a topic, or the zero Item.
+func (v DeclarationView) Item(topic op.TopicID, key declaration.Key) declaration.Item {
 	l := v.declaredOf(topic)
 	if at, ok := l.search(string(key)); ok {
 		return declaration.Decode(l.items[at].Item)
@@ -213,23 +213,23 @@ func (v View) Declared(topic op.TopicID, key declaration.Key) declaration.Item {
 	return declaration.Item{}
 }
 
-// AllDeclared returns the items of a topic whose keys begin with prefix, in
+// All returns the items of a topic whose keys begin with prefix, in
 // order. The slice is borrowed until the next Apply.
-func (v View) AllDeclared(topic op.TopicID, prefix string) []*Declared {
+func (v DeclarationView) All(topic op.TopicID, prefix string) []*Declared {
 	return v.declaredOf(topic).withPrefix(prefix)
 }
 
 // WorkerSilenceMillis returns how long a worker counts after its last
 // heartbeat.
-func (v View) WorkerSilenceMillis() int64 { return v.m.limits.WorkerSilenceMillis }
+func (v DeclarationView) WorkerSilenceMillis() int64 { return v.m.limits.WorkerSilenceMillis }
 
-// DeclaredRevision returns a number that rises whenever any item changes.
-func (v View) DeclaredRevision() uint64 { return v.m.declared.revision }
+// Revision returns a number that rises whenever any item changes.
+func (v DeclarationView) Revision() uint64 { return v.m.declared.revision }
 
 // TaskOptions returns the retries and hooks that are declared for the task of a
 // job with the headers h. ok is false if the topic does not have that task. It
 // does not allocate.
-func (v View) TaskOptions(topic op.TopicID, h wire.Headers) (options wire.Headers, ok bool) {
+func (v DeclarationView) TaskOptions(topic op.TopicID, h wire.Headers) (options wire.Headers, ok bool) {
 	l := v.declaredOf(topic)
 	if len(l.items) == 0 {
 		return nil, false
@@ -245,7 +245,7 @@ func (v View) TaskOptions(topic op.TopicID, h wire.Headers) (options wire.Header
 
 // Retries returns the retry options of a job with the headers h: its own, those
 // of its task, and then its fallback.
-func (v View) Retries(topic op.TopicID, h wire.Headers) joboption.Retries {
+func (v DeclarationView) Retries(topic op.TopicID, h wire.Headers) joboption.Retries {
 	options, _ := v.TaskOptions(topic, h)
 	return joboption.RetriesWith(h, joboption.RetriesIn(options))
 }
@@ -253,7 +253,7 @@ func (v View) Retries(topic op.TopicID, h wire.Headers) joboption.Retries {
 // WithHooks returns the headers h of a new job with the hooks of its task. If a
 // job with a value of that size has no room for them, it returns h and an
 // error.
-func (v View) WithHooks(topic op.TopicID, h wire.Headers, valueSize int) (wire.Headers, error) {
+func (v DeclarationView) WithHooks(topic op.TopicID, h wire.Headers, valueSize int) (wire.Headers, error) {
 	options, _ := v.TaskOptions(topic, h)
 	if len(options) == 0 || joboption.IsDeadLetter(h) {
 		return h, nil
@@ -277,7 +277,7 @@ func (q queue) renewRetries(e *ledgerEntry, o *op.Op) {
 }
 
 // LeaseRetries returns the retry options that a job's last lease has stored.
-func (v View) LeaseRetries(id op.GroupID, p op.PartitionID, seq op.Sequence) joboption.Retries {
+func (v DeclarationView) LeaseRetries(id op.GroupID, p op.PartitionID, seq op.Sequence) joboption.Retries {
 	if g := v.m.groups.find(id); g != nil {
 		return g.retriesOf(p, seq)
 	}

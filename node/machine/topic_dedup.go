@@ -424,7 +424,7 @@ func (t *dedupTable) addToShare(user uint32, bytes int64) {
 //
 // The answer depends on Sweep's progress, so only the leader may use it, and
 // never Apply.
-func (v View) OverShare(user uint32, isNew bool, proposed int) bool {
+func (v DuplicateView) OverShare(user uint32, isNew bool, proposed int) bool {
 	budget := v.m.settings.ProducerWindowBytes
 	forIDs, left := v.m.dedup.room(budget)
 	if isNew {
@@ -475,7 +475,7 @@ func (y *youngCounts) add(active, now op.LogMillis) {
 // place. If it finds one, it stores the ShrinkWindow op in o. next is the index
 // at which to continue, which is 0 after the last window and while memory is
 // not tight. now must not be below the applied log time.
-func (v View) NextToShrink(place uint32, most int, now op.LogMillis, o *op.Op) (next uint32, found bool) {
+func (v DuplicateView) NextToShrink(place uint32, most int, now op.LogMillis, o *op.Op) (next uint32, found bool) {
 	t := &v.m.dedup
 	if v.m.settings.Version < feature.DedupRuns || t.runs == 0 || !v.m.dedupIsTight() {
 		return 0, false

@@ -15,7 +15,7 @@ func publishOf(t op.TopicID, user uint32, producer, seq uint64) op.Op {
 // shrinkAll applies the ops of one pass, and returns how many they were.
 func (l *log) shrinkAll() (n int) {
 	var o op.Op
-	for place, found := l.v.NextToShrink(0, 1, l.h.LogTime, &o); place != 0; place, found = l.v.NextToShrink(place, 1, l.h.LogTime, &o) {
+	for place, found := l.v.Duplicates().NextToShrink(0, 1, l.h.LogTime, &o); place != 0; place, found = l.v.Duplicates().NextToShrink(place, 1, l.h.LogTime, &o) {
 		if found {
 			l.must(o)
 			n++
@@ -69,16 +69,16 @@ func TestShareOfProducerIDs(t *testing.T) {
 	id, producer := l.topic("t", 1), uint64(0)
 	for i, want := range []int{151, 5, 3} {
 		user, got := uint32(i+1), 0
-		for ; !l.v.OverShare(user, true, 0); got++ {
+		for ; !l.v.Duplicates().OverShare(user, true, 0); got++ {
 			producer++
 			l.must(publishOf(id, user, producer, 1))
 		}
-		if got != want || l.v.OverShare(user, false, 0) {
+		if got != want || l.v.Duplicates().OverShare(user, false, 0) {
 			t.Fatalf("user %d gets %d windows", user, got)
 		}
 	}
 	l.must(op.Op{Kind: op.KindTopicDelete, Name: []byte("t")})
-	if l.sweep(); l.v.OverShare(1, true, 0) || len(l.m.dedup.shares) > 0 {
+	if l.sweep(); l.v.Duplicates().OverShare(1, true, 0) || len(l.m.dedup.shares) > 0 {
 		t.Fatalf("after the topic is deleted: %v", l.m.dedup.shares)
 	}
 }

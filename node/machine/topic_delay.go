@@ -422,7 +422,7 @@ func (m *Machine) setDeferredDue(g *group, p op.PartitionID, d dueMessage) {
 // the delay time now. To decide whether a partition needs correction, it checks
 // only the last message with a wall-clock time. The partition's last op
 // corrects that message, so a crash between two ops is noticed.
-func (v View) Retimes(now op.LogMillis, wall uint64) iter.Seq[op.Op] {
+func (v DelayView) Retimes(now op.LogMillis, wall uint64) iter.Seq[op.Op] {
 	return func(yield func(op.Op) bool) {
 		for front := range v.m.delays.fronts.From(0) {
 			key := partitionOf(front)

@@ -37,13 +37,13 @@ func TestDelayHoldsOnlyItself(t *testing.T) {
 		l.must(op.Op{Kind: op.KindAck, Group: g, Sequence: seq, Delivery: d, Ownership: w})
 		l.m.Sweep()
 	}
-	delayed, deferred := l.v.Delays()
+	delayed, deferred := l.v.Delays().Count()
 	if c := l.cursor(g, 0); delayed != 1 || deferred != 1 || l.m.ledger.Len() != 0 || c.Floor != 0 || c.Unsettled != 1 || c.Retries != 0 || l.v.Settled(g, 0, 1) {
 		t.Fatalf("%d delayed, %d deferred: %+v", delayed, deferred, c)
 	}
 	l.must(op.Op{Kind: op.KindLeave, Group: g, Member: member})
 	l.must(op.Op{Kind: op.KindGroupReset, Group: g, Sequence: 1})
-	if b := l.v.Backlog(g, 0, l.h.LogTime); b != (Backlog{1, Delayed{1, due}, 2}) || l.cursor(g, 0).Deferred != 0 {
+	if b := l.v.Delays().Backlog(g, 0, l.h.LogTime); b != (Backlog{1, Delayed{1, due}, 2}) || l.cursor(g, 0).Deferred != 0 {
 		t.Fatalf("%+v", b)
 	}
 }
@@ -68,7 +68,7 @@ func TestDelaysInCheckpoint(t *testing.T) {
 		}
 		l.h.LogTime++
 		do(op.Op{Kind: op.KindDefer, Group: g, Sequence: l.cursor(g, 0).NextFirst, Count: 39, Ownership: 1})
-		for d, _ := l.v.NextDeferred(g, 0, Delayed{}); d.Due <= l.h.LogTime; d, _ = l.v.NextDeferred(g, 0, d) {
+		for d, _ := l.v.Delays().NextDeferred(g, 0, Delayed{}); d.Due <= l.h.LogTime; d, _ = l.v.Delays().NextDeferred(g, 0, d) {
 			do(op.Op{Kind: op.KindDeliver, Group: g, Sequence: d.Sequence, Count: 1, Delivery: 1, Ownership: 1})
 			if r.IntN(20) > 0 {
 				do(op.Op{Kind: op.KindAck, Group: g, Sequence: d.Sequence, Delivery: 1, Ownership: 1})
@@ -94,7 +94,7 @@ func TestDelaysInCheckpoint(t *testing.T) {
 			t.Fatalf("round %d: the states go apart: %v, %v", round, a, b)
 		}
 	}
-	if delayed, deferred := l.v.Delays(); delayed+deferred > 0 {
+	if delayed, deferred := l.v.Delays().Count(); delayed+deferred > 0 {
 		t.Fatalf("%d and %d are left of a deleted topic", delayed, deferred)
 	}
 }
@@ -117,7 +117,7 @@ func TestRetime(t *testing.T) {
 		l.must(o)
 	}
 	l.must(op.Op{Kind: op.KindDefer, Group: partitioned, Sequence: 1, Count: 100, Ownership: 1})
-	if ops := slices.Collect(l.v.Retimes(0, wall+500)); len(ops) > 0 {
+	if ops := slices.Collect(l.v.Delays().Retimes(0, wall+500)); len(ops) > 0 {
 		t.Fatalf("half a second causes %d ops", len(ops))
 	}
 
@@ -128,17 +128,17 @@ func TestRetime(t *testing.T) {
 		t.Fatal("another state is loaded")
 	}
 	l.m, l.v = loaded, loaded.View()
-	for _, o := range slices.Collect(l.v.Retimes(0, wall+hour-5000)) {
+	for _, o := range slices.Collect(l.v.Delays().Retimes(0, wall+hour-5000)) {
 		l.must(o)
 	}
 	for seq := op.Sequence(1); seq <= messages; seq++ {
 		due := dueMessage{seq, [2]delayTime{hour + 1, 5001}[seq%2]}
 		inPartitioned := seq > 100 || l.m.groups.find(partitioned).hasDeferred(0, due)
-		if _, got := l.v.NotDue(id, 0, seq, 0, 1); delayTime(got) != due.Due || !inPartitioned || !l.m.groups.find(shared).hasDeferred(0, due) {
+		if _, got := l.v.Delays().NotDue(id, 0, seq, 0, 1); delayTime(got) != due.Due || !inPartitioned || !l.m.groups.find(shared).hasDeferred(0, due) {
 			t.Fatalf("message %d is due at %d, or a group has another time than %d", seq, got, due.Due)
 		}
 	}
-	if ops := slices.Collect(l.v.Retimes(0, wall+hour-5000)); len(ops) > 0 {
+	if ops := slices.Collect(l.v.Delays().Retimes(0, wall+hour-5000)); len(ops) > 0 {
 		t.Fatalf("%d ops are left", len(ops))
 	}
 }
@@ -187,7 +187,7 @@ func TestGivenUpDelaysAreFreed(t *testing.T) {
 			if version < format.VersionFifth {
 				step.left = total
 			}
-			if delayed, _ := l.v.Delays(); delayed != step.left {
+			if delayed, _ := l.v.Delays().Count(); delayed != step.left {
 				t.Fatalf("format %d, after %v: %d delays, want %d", version, step.o.Kind, delayed, step.left)
 			}
 		}

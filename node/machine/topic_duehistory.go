@@ -146,7 +146,7 @@ func (s *pastDueSet) thin(now delayTime) {
 // is later than after, a log time that may be negative. It examines only a few
 // messages in one call. If it finds none, next is the sequence at which to
 // continue, which is above to once the range is exhausted.
-func (v View) NextDueAfter(t op.TopicID, p op.PartitionID, from, to op.Sequence, after int64) (next op.Sequence, found bool) {
+func (v RetentionView) NextDueAfter(t op.TopicID, p op.PartitionID, from, to op.Sequence, after int64) (next op.Sequence, found bool) {
 	key := partitionKey{t, p}
 	pending, past := v.m.delays.pending[key], v.m.delays.history.of(key)
 	for range dueWalkMax {
@@ -158,7 +158,7 @@ func (v View) NextDueAfter(t op.TopicID, p op.PartitionID, from, to op.Sequence,
 			return to + 1, false
 		}
 		v.m.work.Visit(1)
-		if int64(d.Due)-int64(v.Downtime()) > after {
+		if int64(d.Due)-int64(v.m.View().Delays().Downtime()) > after {
 			return d.Sequence, true
 		}
 		from = d.Sequence + 1

@@ -15,7 +15,7 @@ func (l *log) sweep() {
 // dueAfter returns the messages of partition 0 that are due after a log time.
 func dueAfter(v View, t op.TopicID, after int64) (list []op.Sequence) {
 	for from, last := op.Sequence(1), v.LastSeq(t, 0); from <= last; {
-		next, found := v.NextDueAfter(t, 0, from, last, after)
+		next, found := v.Retention().NextDueAfter(t, 0, from, last, after)
 		if from = next; found {
 			list, from = append(list, next), next+1
 		}
@@ -37,7 +37,7 @@ func TestDueTimeOutlivesItsDelay(t *testing.T) {
 	l.sweep()
 	l.m.BeginCheckpoint()
 	for _, m := range []*Machine{l.m, l.checkpoint(l.m.EncodeMetadata(nil), func() {})} {
-		delayed, _ := m.View().Delays()
+		delayed, _ := m.View().Delays().Count()
 		if got := dueAfter(m.View(), id, 200); delayed != 1 || !slices.Equal(got, []op.Sequence{3, 5}) {
 			t.Fatalf("%d are not due, and %v were not at 200", delayed, got)
 		}

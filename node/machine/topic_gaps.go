@@ -201,7 +201,7 @@ func (m *Machine) addGap(o *op.Op, held bool, res *Result) {
 	switch {
 	case p == nil || p.last == 0:
 		res.refuse(wire.CodeUnknownTopic, "the topic was deleted")
-	case !isInterior || !m.View().TakesGap(o.Topic, o.Partition, x):
+	case !isInterior || !m.View().Retention().TakesGap(o.Topic, o.Partition, x):
 		res.refuse(wire.CodeMutationFenced, "these records cannot be a gap")
 	case held || m.hasDelayed(key, x):
 		res.refuse(wire.CodeMutationFenced, "a message is not settled, or not due")
@@ -247,7 +247,7 @@ func (m *Machine) settledGaps(g *group, p op.PartitionID, c *cursor) bool {
 // partition must have delayed messages (a dueSet). If delayed records and gaps
 // alternate very often, it gives up and may return a delayed record, so that no
 // turn of the event loop is long.
-func (v View) firstUndelayed(key partitionKey, seq op.Sequence) op.Sequence {
+func (v RetentionView) firstUndelayed(key partitionKey, seq op.Sequence) op.Sequence {
 	s, gaps := v.m.delays.pending[key], v.m.topics.gapsOf(key)
 	for range op.GapsMax {
 		seq = op.Sequence(s.bySeq.Gap(uint64(seq)))
@@ -261,42 +261,42 @@ func (v View) firstUndelayed(key partitionKey, seq op.Sequence) op.Sequence {
 
 // Gaps returns the same ranges as GapSet, copied into one list, which may be
 // long.
-func (v View) Gaps(t op.TopicID, p op.PartitionID) op.Gaps { return v.GapSet(t, p).List() }
+func (v RetentionView) Gaps(t op.TopicID, p op.PartitionID) op.Gaps { return v.GapSet(t, p).List() }
 
 // IsSealed reports whether the last segment of a partition is closed, so that
 // the next record begins a new segment.
-func (v View) IsSealed(t op.TopicID, p op.PartitionID) bool {
+func (v RetentionView) IsSealed(t op.TopicID, p op.PartitionID) bool {
 	return v.m.topics.front(partitionKey{t, p}).sealed
 }
 
 // GapSet returns the ranges of records above FirstSeq that retention has
 // removed from a partition.
-func (v View) GapSet(t op.TopicID, p op.PartitionID) gapset.Set {
+func (v RetentionView) GapSet(t op.TopicID, p op.PartitionID) gapset.Set {
 	return v.m.topics.gapsOf(partitionKey{t, p})
 }
 
 // NextKept returns the first sequence at or above seq that retention has not
 // removed. The result may be above LastSeq.
-func (v View) NextKept(t op.TopicID, p op.PartitionID, seq op.Sequence) op.Sequence {
-	return v.GapSet(t, p).Skip(max(seq, v.FirstSeq(t, p)))
+func (v RetentionView) NextKept(t op.TopicID, p op.PartitionID, seq op.Sequence) op.Sequence {
+	return v.GapSet(t, p).Skip(max(seq, v.m.View().FirstSeq(t, p)))
 }
 
 // Kept returns how many records of a partition are still stored, that is,
 // neither trimmed nor in a gap.
-func (v View) Kept(t op.TopicID, p op.PartitionID) uint64 {
-	first, last := v.FirstSeq(t, p), v.LastSeq(t, p)
+func (v RetentionView) Kept(t op.TopicID, p op.PartitionID) uint64 {
+	first, last := v.m.View().FirstSeq(t, p), v.m.View().LastSeq(t, p)
 	return uint64(last+1-first) - v.m.topics.countGapsFrom(partitionKey{t, p}, first)
 }
 
 // HasDelayed reports whether any message in the range x is delayed and not due
 // yet.
-func (v View) HasDelayed(t op.TopicID, p op.PartitionID, x op.Gap) bool {
+func (v RetentionView) HasDelayed(t op.TopicID, p op.PartitionID, x op.Gap) bool {
 	return v.m.hasDelayed(partitionKey{t, p}, x)
 }
 
 // UnsettledIn returns some message in the range x that group id has not
 // settled, or 0. The group and the partition must exist.
-func (v View) UnsettledIn(id op.GroupID, p op.PartitionID, x op.Gap) op.Sequence {
+func (v RetentionView) UnsettledIn(id op.GroupID, p op.PartitionID, x op.Gap) op.Sequence {
 	g := v.m.groups.find(id)
 	c := g.cursor(p)
 	return v.m.unsettledIn(g, p, &c, x)
@@ -305,7 +305,7 @@ func (v View) UnsettledIn(id op.GroupID, p op.PartitionID, x op.Gap) op.Sequence
 // SettledAheadIn reports whether group id has settled a job in the range x
 // before its cursor reached that job. It returns false below format version 6,
 // where retention cannot remove such jobs.
-func (v View) SettledAheadIn(id op.GroupID, p op.PartitionID, x op.Gap) bool {
+func (v RetentionView) SettledAheadIn(id op.GroupID, p op.PartitionID, x op.Gap) bool {
 	g := v.m.groups.find(id)
 	if g == nil || v.m.settings.Version < feature.GapsAhead {
 		return false
@@ -343,7 +343,7 @@ func (m *Machine) gapsMax(t op.TopicID) int {
 // TakesGap reports whether a partition stays within its limit on gaps if the
 // range x, which consists of whole segments, becomes a gap. A range that
 // extends an existing gap always fits.
-func (v View) TakesGap(t op.TopicID, p op.PartitionID, x op.Gap) bool {
+func (v RetentionView) TakesGap(t op.TopicID, p op.PartitionID, x op.Gap) bool {
 	gaps := v.GapSet(t, p)
 	return gaps.Len() < v.m.gapsMax(t) || gaps.Has(x.First-1) || gaps.Has(x.Last+1)
 }
@@ -351,7 +351,7 @@ func (v View) TakesGap(t op.TopicID, p op.PartitionID, x op.Gap) bool {
 // HolesLeft returns how many more gaps a partition may get from holes within
 // segments. The last op.GapsMax gaps under the limit are reserved for whole
 // segments, which free more space.
-func (v View) HolesLeft(t op.TopicID, p op.PartitionID) int {
+func (v RetentionView) HolesLeft(t op.TopicID, p op.PartitionID) int {
 	return max(0, v.m.gapsMax(t)-op.GapsMax-v.GapSet(t, p).Len())
 }
 
@@ -431,7 +431,7 @@ func (m *Machine) addHoles(o *op.Op, held bool, res *Result) bool {
 	before := m.topics.gapsOf(key)
 	gaps := before.Union(holes)
 	m.work.Copy(gaps.ChangeBytes())
-	if gaps.Len()-before.Len() > m.View().HolesLeft(o.Topic, o.Partition) {
+	if gaps.Len()-before.Len() > m.View().Retention().HolesLeft(o.Topic, o.Partition) {
 		res.refuse(wire.CodeMutationFenced, "the partition has too many gaps")
 		return false
 	}

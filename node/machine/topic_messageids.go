@@ -276,11 +276,11 @@ func (t *idTable) check() error {
 // MessageIDs returns how many message ids are kept for deduplication in all,
 // and how many of them belong to user. Retry ids are not counted. An expired id
 // still counts until the next op is applied and Sweep has freed it.
-func (v View) MessageIDs(user uint32) (all, own int) { return v.m.ids.count, v.m.ids.shares[user] }
+func (v DuplicateView) MessageIDs(user uint32) (all, own int) { return v.m.ids.count, v.m.ids.shares[user] }
 
 // MessageIDExpiry returns the log time at which the next message id expires, or
 // 0 if no id is kept.
-func (v View) MessageIDExpiry() op.LogMillis {
+func (v DuplicateView) MessageIDExpiry() op.LogMillis {
 	if v.m.ids.fronts.Len() == 0 {
 		return 0
 	}
@@ -295,7 +295,7 @@ type StoredView struct {
 }
 
 // Stored returns the record of an id that has not expired at now.
-func (v View) Stored(id op.MessageID, now op.LogMillis) (StoredView, bool) {
+func (v DuplicateView) Stored(id op.MessageID, now op.LogMillis) (StoredView, bool) {
 	s, ok := v.m.ids.find(id, now)
 	return StoredView{s.partition, s.sequence, s.epoch}, ok
 }
@@ -309,7 +309,7 @@ func (v View) Stored(id op.MessageID, now op.LogMillis) (StoredView, bool) {
 // to a later message now. The window has no record for a new producer sequence.
 // Nor has it one for a publish that was itself a duplicate, by id, of a record
 // in another partition.
-func (v View) FirstPublish(window StoredView, id op.MessageID, headers []byte, now op.LogMillis) (first StoredView, byID bool) {
+func (v DuplicateView) FirstPublish(window StoredView, id op.MessageID, headers []byte, now op.LogMillis) (first StoredView, byID bool) {
 	if window.Sequence != 0 {
 		return window, false
 	}

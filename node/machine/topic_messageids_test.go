@@ -40,7 +40,7 @@ func TestMessageID(t *testing.T) {
 
 	before := l.m.Digest()
 	l.sweep()
-	if all, _ := l.v.MessageIDs(0); all != 2 || l.m.Digest() != before {
+	if all, _ := l.v.Duplicates().MessageIDs(0); all != 2 || l.m.Digest() != before {
 		t.Fatalf("%d ids after a sweep, or another digest", all)
 	}
 	if res := l.must(withID(pub(topic, 0, 0, 0), 8, 50)); !res.Deduplicated {
@@ -68,7 +68,7 @@ func TestRetryIDsAreBounded(t *testing.T) {
 	for n := range uint64(RetryIDsMax + 1) {
 		l.apply(withID(o, n, 0))
 	}
-	if all, _ := l.v.MessageIDs(0); all != 0 || len(l.m.ids.byID) != RetryIDsMax {
+	if all, _ := l.v.Duplicates().MessageIDs(0); all != 0 || len(l.m.ids.byID) != RetryIDsMax {
 		t.Fatalf("%d counted, %d kept", all, len(l.m.ids.byID))
 	}
 	if !l.apply(withID(o, 1, 0)).Deduplicated || l.apply(withID(o, 0, 0)).Deduplicated {

@@ -89,7 +89,7 @@ func (m *Machine) publish(o *op.Op, res *Result) {
 func (m *Machine) answerRepeat(t *topic, o *op.Op, res *Result) {
 	first := StoredView{o.Partition, res.Sequence, res.LeaderEpoch}
 	if first.Sequence == 0 && len(o.Name) > 0 {
-		if kept, ok := m.View().KeptJob(o, m.logTime); ok {
+		if kept, ok := m.View().Duplicates().KeptJob(o, m.logTime); ok {
 			first = kept
 		}
 	}
@@ -101,7 +101,7 @@ func (m *Machine) answerRepeat(t *topic, o *op.Op, res *Result) {
 // sequence is new (isNew), it is still recorded in the dedup window w.
 func (m *Machine) repeatsID(t *topic, o *op.Op, w uint32, isNew bool, res *Result) bool {
 	window := StoredView{o.Partition, res.Sequence, res.LeaderEpoch} // Sequence is 0 if isNew
-	first, byID := m.View().FirstPublish(window, o.ID, o.Headers, m.logTime)
+	first, byID := m.View().Duplicates().FirstPublish(window, o.ID, o.Headers, m.logTime)
 	if byID {
 		m.answerWith(t, o, w, isNew, first, res)
 	}

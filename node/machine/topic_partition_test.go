@@ -36,7 +36,7 @@ func TestDedupWindow(t *testing.T) {
 	}
 	l.refused(wire.CodeSeqGap, pub(id, 0, 1, n+2))
 	for seq := uint64(1); seq <= n; seq++ {
-		if d := l.v.Dedup(id, 0, 1, seq); seq <= n-1024 {
+		if d := l.v.Duplicates().Dedup(id, 0, 1, seq); seq <= n-1024 {
 			if d.Verdict != VerdictExpired {
 				t.Fatalf("%d: %+v", seq, d)
 			}
@@ -50,7 +50,7 @@ func TestDedupWindow(t *testing.T) {
 			t.Fatalf("%d: %+v, want %+v", seq, r, first[seq])
 		}
 	}
-	if d := l.v.Dedup(id, 0, 1, n+1); d.Verdict != VerdictNew {
+	if d := l.v.Duplicates().Dedup(id, 0, 1, n+1); d.Verdict != VerdictNew {
 		t.Fatalf("%+v", d)
 	}
 }
@@ -88,13 +88,13 @@ func TestWindowBudget(t *testing.T) {
 	forget := func(pid uint64) op.Op {
 		return op.Op{Kind: op.KindForgetProducer, Topic: id, ProducerID: pid}
 	}
-	if _, _, _, ok := l.v.ForgetCandidate(l.h.LogTime); ok {
+	if _, _, _, ok := l.v.Duplicates().ForgetCandidate(l.h.LogTime); ok {
 		t.Fatal("no producer has been idle long enough")
 	}
 	l.refused(wire.CodeSeqExpired, forget(2))
 	l.h.LogTime += 1000
 	l.refused(wire.CodeSeqExpired, forget(1))
-	if tid, p, pid, ok := l.v.ForgetCandidate(l.h.LogTime); !ok || tid != id || p != 0 || pid != 2 {
+	if tid, p, pid, ok := l.v.Duplicates().ForgetCandidate(l.h.LogTime); !ok || tid != id || p != 0 || pid != 2 {
 		t.Fatal(tid, p, pid, ok)
 	}
 	l.must(forget(2))
@@ -103,8 +103,8 @@ func TestWindowBudget(t *testing.T) {
 	l.h.LogTime += 1000
 	l.must(forget(3))
 	l.must(pub(id, 0, 4, 1))
-	if l.v.Producers() != 2 {
-		t.Fatal(l.v.Producers())
+	if l.v.Duplicates().Producers() != 2 {
+		t.Fatal(l.v.Duplicates().Producers())
 	}
 	// Runs of known producers may go up to twice the budget.
 	seq := map[uint64]uint64{1: 2, 4: 1}
@@ -114,8 +114,8 @@ func TestWindowBudget(t *testing.T) {
 				continue
 			}
 			if r := l.do(pub(id, 0, pid, seq[pid]+1)); r.Code == wire.CodeQuotaExceeded {
-				if l.v.WindowBytes()+runCost <= 6*dedupWindowCost {
-					t.Fatalf("refused at %d bytes", l.v.WindowBytes())
+				if l.v.Duplicates().WindowBytes()+runCost <= 6*dedupWindowCost {
+					t.Fatalf("refused at %d bytes", l.v.Duplicates().WindowBytes())
 				}
 				return
 			}

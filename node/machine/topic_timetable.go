@@ -465,16 +465,16 @@ func (m *Machine) checkTimetables() error {
 	return nil
 }
 
-// Schedule returns a schedule of a topic, or nil. The caller may keep it, and
+// ByName returns a schedule of a topic, or nil. The caller may keep it, and
 // must not change it.
-func (v View) Schedule(topic op.TopicID, name string) *Schedule {
+func (v ScheduleView) ByName(topic op.TopicID, name string) *Schedule {
 	return v.m.timetables.find(topic, name)
 }
 
-// Schedules returns the schedules of topic whose names sort after the name
+// Of returns the schedules of topic whose names sort after the name
 // after, in the order of their names. The slice is borrowed until the next
 // Apply.
-func (v View) Schedules(topic op.TopicID, after string) []*Schedule {
+func (v ScheduleView) Of(topic op.TopicID, after string) []*Schedule {
 	t := v.m.timetables.byTopic[topic]
 	if t == nil {
 		return nil
@@ -496,7 +496,7 @@ type TimetableView struct {
 
 // Timetable returns a summary of the schedules of topic. It returns false if
 // the topic has never had a schedule.
-func (v View) Timetable(topic op.TopicID) (TimetableView, bool) {
+func (v ScheduleView) Timetable(topic op.TopicID) (TimetableView, bool) {
 	t := v.m.timetables.byTopic[topic]
 	if t == nil {
 		return TimetableView{}, false
@@ -507,7 +507,7 @@ func (v View) Timetable(topic op.TopicID) (TimetableView, bool) {
 // NextTimetable iterates over the topics that have an active schedule, ordered
 // by Next and then by Topic. It returns the timetable that follows the argument
 // after, or false at the end.
-func (v View) NextTimetable(after TimetableView) (TimetableView, bool) {
+func (v ScheduleView) NextTimetable(after TimetableView) (TimetableView, bool) {
 	front, ok := v.m.timetables.fronts.Ceiling(keyValue{after.Next, uint64(after.Topic) + 1})
 	if !ok || front.Key == math.MaxUint64 {
 		return TimetableView{}, false
@@ -515,11 +515,11 @@ func (v View) NextTimetable(after TimetableView) (TimetableView, bool) {
 	return v.Timetable(op.TopicID(front.Value))
 }
 
-// NextSchedule iterates over the schedules of topic that are not paused,
+// Next iterates over the schedules of topic that are not paused,
 // ordered by Next and then by Revision. It returns the schedule that follows
 // the argument after, or the first one if after is nil. It returns nil at the
 // end.
-func (v View) NextSchedule(topic op.TopicID, after *Schedule) *Schedule {
+func (v ScheduleView) Next(topic op.TopicID, after *Schedule) *Schedule {
 	t, from := v.m.timetables.byTopic[topic], keyValue{}
 	if t == nil {
 		return nil
@@ -534,8 +534,8 @@ func (v View) NextSchedule(topic op.TopicID, after *Schedule) *Schedule {
 	return t.byRevision[turn.Value]
 }
 
-// ScheduleBytes returns how much of wire.MaxSchedulesBytes is used.
-func (v View) ScheduleBytes() int { return v.m.timetables.bytes }
+// Bytes returns how much of wire.MaxSchedulesBytes is used.
+func (v ScheduleView) Bytes() int { return v.m.timetables.bytes }
 
-// AllSchedules returns how many schedules all topics have.
-func (v View) AllSchedules() int { return v.m.timetables.count }
+// Count returns how many schedules all topics have.
+func (v ScheduleView) Count() int { return v.m.timetables.count }

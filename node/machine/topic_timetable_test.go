@@ -28,11 +28,11 @@ func TestStaleOccurrence(t *testing.T) {
 	id := l.topic("q", 1)
 	change := func(action op.ScheduleAction) op.Op { return (&op.ScheduleChange{Action: action, Name: "s"}).Op(id) }
 	l.must(setSchedule(id, "s", "", 1000))
-	first := fireSchedule(id, l.v.Schedule(id, "s"))
+	first := fireSchedule(id, l.v.Schedules().ByName(id, "s"))
 	l.must(first)
 	l.refused(wire.CodeMutationFenced, first)
 
-	second := fireSchedule(id, l.v.Schedule(id, "s"))
+	second := fireSchedule(id, l.v.Schedules().ByName(id, "s"))
 	l.must(change(op.SchedulePause))
 	l.refused(wire.CodeMutationFenced, second)
 	l.must(change(op.ScheduleDelete))
@@ -72,7 +72,7 @@ func TestScheduleShares(t *testing.T) {
 		for i := range fit + 10 {
 			l.m.Apply(&l.h, new(set(id, 1, i)), &Result{})
 		}
-		if got := len(l.v.Schedules(id, "")); got != fit {
+		if got := len(l.v.Schedules().Of(id, "")); got != fit {
 			t.Fatalf("the user has %d schedules, want %d", got, fit)
 		}
 		l.refused(wire.CodeQuotaExceeded, set(other, 1, 0))
@@ -90,7 +90,7 @@ func TestSchedulesInCheckpoint(t *testing.T) {
 	l := newLog(t, op.Settings{Version: format.VersionSixth})
 	id := l.topic("q", 1)
 	step := func() {
-		switch s := l.v.NextSchedule(id, nil); {
+		switch s := l.v.Schedules().Next(id, nil); {
 		case s == nil || r.IntN(2) == 0:
 			set := new(setSchedule(id, fmt.Sprint(r.IntN(200)), fmt.Sprint(r.Int()), 1000)).ScheduleChange()
 			set.User = r.Uint32N(3)

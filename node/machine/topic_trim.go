@@ -220,18 +220,18 @@ func (v View) FirstSeq(t op.TopicID, p op.PartitionID) op.Sequence {
 
 // HasRemoved reports whether retention has ever removed a record, or any topic
 // was deleted.
-func (v View) HasRemoved() bool { return v.m.topics.trimmed || v.m.topics.live < len(v.m.topics.pairs) }
+func (v RetentionView) HasRemoved() bool { return v.m.topics.trimmed || v.m.topics.live < len(v.m.topics.pairs) }
 
 // DueTo returns the highest sequence up to which no stored message of a
 // partition is still delayed. A message that has just come due counts as
 // delayed until the next op is applied and Sweep has moved it.
-func (v View) DueTo(t op.TopicID, p op.PartitionID) op.Sequence {
+func (v RetentionView) DueTo(t op.TopicID, p op.PartitionID) op.Sequence {
 	if s := v.m.delays.pending[partitionKey{t, p}]; s != nil {
-		if x, ok := s.bySeq.Ceiling(keyValue{Key: uint64(v.FirstSeq(t, p))}); ok {
+		if x, ok := s.bySeq.Ceiling(keyValue{Key: uint64(v.m.View().FirstSeq(t, p))}); ok {
 			return op.Sequence(x.Key - 1)
 		}
 	}
-	return v.LastSeq(t, p)
+	return v.m.View().LastSeq(t, p)
 }
 
 // Readers returns the ids of the groups that read topic t, in ascending order.
@@ -241,7 +241,7 @@ func (v View) Readers(t op.TopicID) []op.GroupID { return v.m.topics.readers(t) 
 // Dropped returns the sequences of the messages that the last Drop op has
 // settled and that had been delivered. The slice is borrowed until the next
 // Apply.
-func (v View) Dropped() []op.Sequence { return v.m.dropped }
+func (v RetentionView) Dropped() []op.Sequence { return v.m.dropped }
 
 // Expired returns how many of the dropped messages were settled by a Drop op,
 // and so were not dead-lettered, quarantined or cancelled.

@@ -89,10 +89,10 @@ func TestDropOfDeferred(t *testing.T) {
 	l.must(op.Op{Kind: op.KindDefer, Group: g, Sequence: 1, Count: 1, Ownership: w.Epoch})
 	l.deliver(g, 0, 2, 1)
 	trim := op.Op{Kind: op.KindTrim, Topic: id, Sequence: 3}
-	if l.v.DueTo(id, 0) != 0 || l.must(trim).Sequence != 0 {
+	if l.v.Retention().DueTo(id, 0) != 0 || l.must(trim).Sequence != 0 {
 		t.Fatal("it is taken")
 	}
-	if l.must(op.Op{Kind: op.KindDrop, Topic: id, Group: g, Sequence: 3}).Count != 3 || l.must(trim).Sequence != 3 || l.v.DueTo(id, 0) != 3 {
+	if l.must(op.Op{Kind: op.KindDrop, Topic: id, Group: g, Sequence: 3}).Count != 3 || l.must(trim).Sequence != 3 || l.v.Retention().DueTo(id, 0) != 3 {
 		t.Fatalf("%+v", l.cursor(g, 0))
 	}
 }

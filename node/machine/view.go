@@ -129,22 +129,22 @@ func (v View) Partition(t op.TopicID, p op.PartitionID) (PartitionView, bool) {
 
 // Dedup checks the producer sequence seq, which must not be 0, against the
 // dedup window of producer in partition p of topic t.
-func (v View) Dedup(t op.TopicID, p op.PartitionID, producer, seq uint64) DedupView {
+func (v DuplicateView) Dedup(t op.TopicID, p op.PartitionID, producer, seq uint64) DedupView {
 	_, d := v.m.dedup.lookup(v.m.topics.producerKey(producer, t, p), seq)
 	return d
 }
 
 // Producers returns the number of dedup windows.
-func (v View) Producers() int { return v.m.dedup.count }
+func (v DuplicateView) Producers() int { return v.m.dedup.count }
 
 // WindowBytes returns how much all dedup windows use of ProducerWindowBytes.
-func (v View) WindowBytes() uint64 { return v.m.dedup.cost() }
+func (v DuplicateView) WindowBytes() uint64 { return v.m.dedup.cost() }
 
 // ForgetCandidates returns the producers for which the leader should propose a
 // ForgetProducer op, the longest idle first. It yields producers only while the
 // memory for dedup windows is nearly used up, and only those that have been
 // idle for ForgetIdleMillis at now.
-func (v View) ForgetCandidates(now op.LogMillis) iter.Seq[ProducerView] {
+func (v DuplicateView) ForgetCandidates(now op.LogMillis) iter.Seq[ProducerView] {
 	return func(yield func(ProducerView) bool) { v.m.forgetCandidates(now, yield) }
 }
 

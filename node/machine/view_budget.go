@@ -67,31 +67,31 @@ func (q queue) awaitedCost(key keyID) uint32 {
 	return s.awaited.cost
 }
 
-// HasBudgets reports whether group id has a rate limit or any key with limits
+// Any reports whether group id has a rate limit or any key with limits
 // of its own, so that BudgetWait can be non-nil for its jobs. The group must
 // exist and be shared.
-func (v View) HasBudgets(id op.GroupID) bool {
+func (v BudgetView) Any(id op.GroupID) bool {
 	g := v.m.groups.find(id)
 	p := v.m.policyOf(g)
 	return p.rate.limits() || p.ratePerKey.limits() || g.shared.keyLimits.keys > 0
 }
 
-// BudgetWait describes the rate limit or paused key for which a ready job
+// Wait describes the rate limit or paused key for which a ready job
 // waits, or returns nil if there is none. price is the job's op.Step.Price, or
 // 0 if that is not known. wall is the time now in Unix ms.
-func (v View) BudgetWait(job op.Origin, price uint32, now op.LogMillis, wall uint64) *api.BudgetWait {
-	if !v.HasBudgets(job.Group) {
+func (v BudgetView) Wait(job op.Origin, price uint32, now op.LogMillis, wall uint64) *api.BudgetWait {
+	if !v.Any(job.Group) {
 		return nil
 	}
-	view := v.Queue(job.Group, job.Partition)
+	view := v.m.View().Queue(job.Group, job.Partition)
 	return view.queue().waitOfStart(job.Sequence, joboption.Price(price), now).describe(wall)
 }
 
 // MeteredWait describes the rate limit or paused key for which a metered step
 // of the running job must wait, or returns nil if the step may run. It judges
 // by the applied log time. wall is the current time in Unix ms.
-func (v View) MeteredWait(job op.Origin, wall uint64) *api.BudgetWait {
-	view := v.Queue(job.Group, job.Partition)
+func (v BudgetView) MeteredWait(job op.Origin, wall uint64) *api.BudgetWait {
+	view := v.m.View().Queue(job.Group, job.Partition)
 	return view.queue().waitOfRun(job.Sequence, v.m.logTime).describe(wall)
 }
 

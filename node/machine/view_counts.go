@@ -186,7 +186,7 @@ func (q *QueueView) firstUnreached() op.Sequence {
 	if q.m.delays.pending[key] == nil {
 		return q.c.next
 	}
-	return q.m.View().firstUndelayed(key, q.c.next)
+	return q.m.View().Retention().firstUndelayed(key, q.c.next)
 }
 
 // This section tells autoscalers how many jobs could start if there were more

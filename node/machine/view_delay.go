@@ -8,10 +8,10 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 )
 
-// Delays returns how many messages have a pending due time in their partitions,
+// Count returns how many messages have a pending due time in their partitions,
 // and how many delayed messages the groups have deferred. It does not count
 // deferred jobs that are part of a queue's index.
-func (v View) Delays() (delayed, deferred int) {
+func (v DelayView) Count() (delayed, deferred int) {
 	t := &v.m.shared.tally // deferred jobs in a queue's index (parked, tagged) count against the index's limits instead
 	return v.m.delays.count, v.m.delays.deferred - t.parked - t.tagged
 }
@@ -19,7 +19,7 @@ func (v View) Delays() (delayed, deferred int) {
 // HasDueTimes reports whether the state has anything that downtime would
 // affect: a due time, even one that has passed. From format 6 on, unsettled
 // deliveries, rate limits and workflows count too.
-func (v View) HasDueTimes() bool {
+func (v DelayView) HasDueTimes() bool {
 	if v.m.settings.Version >= feature.QueueDowntime && (v.m.ledger.Len() > 0 || v.m.shared.tally.tats > 0 || v.m.workflows.Summary().Workflows > 0) {
 		return true
 	}
@@ -28,12 +28,12 @@ func (v View) HasDueTimes() bool {
 }
 
 // Downtime returns by how much delay time is ahead of log time.
-func (v View) Downtime() op.LogMillis { return v.m.delays.downtime }
+func (v DelayView) Downtime() op.LogMillis { return v.m.delays.downtime }
 
 // DelayedIn returns how many messages of a partition are delayed and not due
 // yet. A message that has just come due still counts until the next op is
 // applied and Sweep has moved it.
-func (v View) DelayedIn(t op.TopicID, p op.PartitionID) uint64 {
+func (v DelayView) DelayedIn(t op.TopicID, p op.PartitionID) uint64 {
 	if s := v.m.delays.pending[partitionKey{t, p}]; s != nil {
 		return uint64(s.bySeq.Len())
 	}
@@ -43,7 +43,7 @@ func (v View) DelayedIn(t op.TopicID, p op.PartitionID) uint64 {
 // NotDue returns how many consecutive messages, starting at seq, are not due at
 // now, and the earliest of their due times. It counts no further than most. now
 // and earliest are log times, and now must not be below the applied log time.
-func (v View) NotDue(t op.TopicID, p op.PartitionID, seq op.Sequence, now op.LogMillis, most int) (n int, earliest op.LogMillis) {
+func (v DelayView) NotDue(t op.TopicID, p op.PartitionID, seq op.Sequence, now op.LogMillis, most int) (n int, earliest op.LogMillis) {
 	s := v.m.delays.pending[partitionKey{t, p}]
 	if s == nil {
 		return 0, 0
@@ -65,7 +65,7 @@ func (v View) NotDue(t op.TopicID, p op.PartitionID, seq op.Sequence, now op.Log
 // CameDue returns the log time at which the delay of the unsettled message seq
 // has ended. ok is false if no delay of the message is known. The time can be
 // negative, because downtime is subtracted from it.
-func (v View) CameDue(t op.TopicID, p op.PartitionID, seq op.Sequence) (logMillis int64, ok bool) {
+func (v DelayView) CameDue(t op.TopicID, p op.PartitionID, seq op.Sequence) (logMillis int64, ok bool) {
 	d, key := &v.m.delays, partitionKey{t, p}
 	if d.count+d.history.count == 0 {
 		return 0, false
@@ -76,7 +76,7 @@ func (v View) CameDue(t op.TopicID, p op.PartitionID, seq op.Sequence) (logMilli
 
 // logTimeOf converts the delay time due to log time. It maps 0, which means no
 // due time, to 0, and every other time to at least 1.
-func (v View) logTimeOf(due delayTime) op.LogMillis {
+func (v DelayView) logTimeOf(due delayTime) op.LogMillis {
 	if due == 0 {
 		return 0
 	}
@@ -87,8 +87,8 @@ func (v View) logTimeOf(due delayTime) op.LogMillis {
 // partition p, ordered by due time and then by sequence. It returns the message
 // that follows the argument after. Due is a delay time in both, because log
 // times before 0 could not be ordered.
-func (v View) NextDeferred(id op.GroupID, p op.PartitionID, after Delayed) (Delayed, bool) {
-	_, c := v.cursor(id, p)
+func (v DelayView) NextDeferred(id op.GroupID, p op.PartitionID, after Delayed) (Delayed, bool) {
+	_, c := v.m.View().cursor(id, p)
 	if c == nil || c.deferred == nil {
 		return Delayed{}, false
 	}
@@ -113,7 +113,7 @@ type Backlog struct {
 }
 
 // Backlog returns the backlog of a group in a partition at now.
-func (v View) Backlog(id op.GroupID, p op.PartitionID, now op.LogMillis) (b Backlog) {
+func (v DelayView) Backlog(id op.GroupID, p op.PartitionID, now op.LogMillis) (b Backlog) {
 	g := v.m.groups.find(id)
 	if g == nil || uint16(p) >= g.partitions {
 		return b
@@ -126,7 +126,7 @@ func (v View) Backlog(id op.GroupID, p op.PartitionID, now op.LogMillis) (b Back
 		v.m.work.Visit(len(s.bySeq.Blocks()) / container.BlockMax)
 		x, _ := s.bySeq.Ceiling(keyValue{Key: uint64(c.next)})
 		b.Delayed, first = uint64(s.bySeq.CountFrom(uint64(c.next))), dueMessage{op.Sequence(x.Key), delayTime(x.Value)}
-		b.Oldest = v.firstUndelayed(partitionKey{g.topic, p}, c.next)
+		b.Oldest = v.m.View().Retention().firstUndelayed(partitionKey{g.topic, p}, c.next)
 	}
 	if b.Oldest > v.m.topics.lastSeq(g.topic, p) {
 		b.Oldest = 0
@@ -166,8 +166,8 @@ const awakeSeenMax = 256
 // workflows, of which millions may be suspended. oldest is the lowest job that
 // was never suspended, or 0. woke is the earliest time at which one of the
 // other examined jobs has woken or will wake.
-func (v View) oldestAwake(g *group, p op.PartitionID) (oldest op.Sequence, woke retryTime) {
-	q, seen := v.Queue(g.id, p), 0
+func (v DelayView) oldestAwake(g *group, p op.PartitionID) (oldest op.Sequence, woke retryTime) {
+	q, seen := v.m.View().Queue(g.id, p), 0
 	woke = forever
 	note := func(seq op.Sequence) {
 		seen++
@@ -218,7 +218,7 @@ const overdueWalkMax = 64
 // Overdue finds out which unsettled messages of group id in partition p have
 // been due longest at now. It returns false if the partition has no known
 // delays and no workflows. Every message has then been due since its publish.
-func (v View) Overdue(id op.GroupID, p op.PartitionID, now op.LogMillis) (Overdue, bool) {
+func (v DelayView) Overdue(id op.GroupID, p op.PartitionID, now op.LogMillis) (Overdue, bool) {
 	g := v.m.groups.find(id)
 	key, c := partitionKey{g.topic, p}, g.cursor(p)
 	w := overdueWalk{pending: v.m.delays.pending[key], past: v.m.delays.history.of(key), now: v.m.delayTimeAt(now)}
@@ -245,10 +245,10 @@ func (v View) Overdue(id op.GroupID, p op.PartitionID, now op.LogMillis) (Overdu
 	}
 	for seq, end := c.next, w.seen+overdueWalkMax; w.seen < end; seq++ {
 		if w.pending != nil {
-			seq = v.firstUndelayed(key, seq)
+			seq = v.m.View().Retention().firstUndelayed(key, seq)
 		}
 		seq = v.m.skipSettled(g, p, seq)
-		if seq > v.LastSeq(g.topic, p) || !w.note(seq) {
+		if seq > v.m.View().LastSeq(g.topic, p) || !w.note(seq) {
 			break
 		}
 	}
@@ -264,7 +264,7 @@ func (v View) Overdue(id op.GroupID, p op.PartitionID, now op.LogMillis) (Overdu
 	return w.Overdue, true
 }
 
-// overdueWalk is the working state of one call of View.Overdue.
+// overdueWalk is the working state of one call of DelayView.Overdue.
 type overdueWalk struct {
 	Overdue
 	pending, past *dueSet
@@ -285,15 +285,15 @@ func (w *overdueWalk) note(seq op.Sequence) bool {
 	return due != 0
 }
 
-// DelaysOf returns the number of delayed plus deferred messages of topic id.
-// That is the topic's share of the sum of both results of View.Delays.
-func (v View) DelaysOf(id op.TopicID) (n int) {
-	t, _ := v.Topic(id)
+// CountOf returns the number of delayed plus deferred messages of topic id.
+// That is the topic's share of the sum of both results of DelayView.Count.
+func (v DelayView) CountOf(id op.TopicID) (n int) {
+	t, _ := v.m.View().Topic(id)
 	for p := range op.PartitionID(t.Partitions) {
 		n += int(v.DelayedIn(id, p))
 	}
-	v.m.work.Visit(len(v.Readers(id)) / pairsPerVisit)
-	for _, reader := range v.Readers(id) {
+	v.m.work.Visit(len(v.m.View().Readers(id)) / pairsPerVisit)
+	for _, reader := range v.m.View().Readers(id) {
 		g := v.m.groups.find(reader)
 		n += g.deferred
 		if g.shared != nil {

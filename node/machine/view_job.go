@@ -87,7 +87,7 @@ func (v View) Job(id op.GroupID, p op.PartitionID, seq op.Sequence, now op.LogMi
 		return JobView{}, false
 	case v.Settled(id, p, seq):
 		return v.m.endedJob(g, p, seq, v.m.delayTimeAt(now)), true
-	case v.GapSet(g.topic, p).Has(seq): // retention has removed the record, so the cursor will skip it
+	case v.Retention().GapSet(g.topic, p).Has(seq): // retention has removed the record, so the cursor will skip it
 		return JobView{State: wire.JobForgotten}, true
 	}
 	return v.m.unsettledJob(g, p, seq, now), true

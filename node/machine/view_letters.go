@@ -12,7 +12,7 @@ const spentRangesMax = 1024
 // SpentTo returns a sequence up to which a dead-letter partition has no live
 // letter. That is the highest one, unless redriven and purged letters alternate
 // very often.
-func (v View) SpentTo(id op.TopicID, p op.PartitionID) op.Sequence {
+func (v RetentionView) SpentTo(id op.TopicID, p op.PartitionID) op.Sequence {
 	key, t := partitionKey{id, p}, &v.m.topics
 	part := t.partition(key)
 	if part == nil {
@@ -35,7 +35,7 @@ func (v View) SpentTo(id op.TopicID, p op.PartitionID) op.Sequence {
 
 // HasSpentLetters reports whether id is a dead-letter topic that still stores a
 // redriven or purged letter.
-func (v View) HasSpentLetters(id op.TopicID) bool {
+func (v RetentionView) HasSpentLetters(id op.TopicID) bool {
 	t, dlq := v.m.topics.find(id)
 	if t == nil || dlq == 0 {
 		return false
@@ -44,7 +44,7 @@ func (v View) HasSpentLetters(id op.TopicID) bool {
 	defer func() { v.m.work.Visit(visited / entriesPerVisit) }()
 	for p := t.partitions[dlq].Next(0); uint16(p) < t.partitionCount; p = t.partitions[dlq].Next(p + 1) {
 		visited++
-		counts, _ := v.Partition(id, p)
+		counts, _ := v.m.View().Partition(id, p)
 		if live := uint64(counts.LastSeq) - counts.Redriven - counts.Purged; v.Kept(id, p) > live {
 			return true
 		}

@@ -67,7 +67,7 @@ func (q *QueueView) NextRetry(after Delayed) (Delayed, bool) {
 }
 
 // NextDeferred iterates over the delayed messages that the cursor has deferred,
-// like View.NextDeferred, but leaves out those that are blocked by another job.
+// like DelayView.NextDeferred, but leaves out those that are blocked by another job.
 // Due is a delay time in the argument and in the result.
 func (q *QueueView) NextDeferred(after Delayed) (Delayed, bool) {
 	if q.c.deferred == nil {
@@ -508,7 +508,7 @@ type GroupLimits struct {
 }
 
 // Limits returns the limits that a shared group has reached at now.
-func (v View) Limits(id op.GroupID, now op.LogMillis) GroupLimits {
+func (v BudgetView) Limits(id op.GroupID, now op.LogMillis) GroupLimits {
 	g := v.m.groups.find(id)
 	if g == nil || g.shared == nil {
 		return GroupLimits{}

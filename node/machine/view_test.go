@@ -6,7 +6,7 @@ import "github.com/mortarmq/mortarmq/node/op"
 func (v View) MutationID() uint64 { return v.m.mutation }
 
 // ForgetCandidate returns the first of ForgetCandidates.
-func (v View) ForgetCandidate(now op.LogMillis) (t op.TopicID, p op.PartitionID, producer uint64, ok bool) {
+func (v DuplicateView) ForgetCandidate(now op.LogMillis) (t op.TopicID, p op.PartitionID, producer uint64, ok bool) {
 	for c := range v.ForgetCandidates(now) {
 		return c.Topic, c.Partition, c.ID, true
 	}

@@ -437,8 +437,8 @@ func TestUnsettledAmongSuspended(t *testing.T) {
 	l.suspendMany(4 * entriesBeforeLookups)
 	const middle = 2 * entriesBeforeLookups
 	l.must(l.cancel(op.Origin{Group: l.parents, Sequence: middle}))
-	l.want("none", l.v.UnsettledIn(l.parents, 0, op.Gap{First: middle, Last: middle}), op.Sequence(0))
-	l.want("first", l.v.UnsettledIn(l.parents, 0, op.Gap{First: middle, Last: middle + 9}), op.Sequence(middle+1))
+	l.want("none", l.v.Retention().UnsettledIn(l.parents, 0, op.Gap{First: middle, Last: middle}), op.Sequence(0))
+	l.want("first", l.v.Retention().UnsettledIn(l.parents, 0, op.Gap{First: middle, Last: middle + 9}), op.Sequence(middle+1))
 }
 
 func liveHeap() int {

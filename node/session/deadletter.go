@@ -289,7 +289,7 @@ func (dl *deadLetters) proposeDeadLetter(d *deadLetter) (code wire.Code, reading
 	}
 	// A file has an erased record until it is compacted. Its copy in this op
 	// would outlast the wipe of the journal.
-	if !dl.view.IsKept(g.Topic, d.part, d.seq) {
+	if !dl.view.Erasures().IsKept(g.Topic, d.part, d.seq) {
 		return wire.CodeUnknownDelivery, false
 	}
 	rec, found := dl.broker.Record(g.Topic, d.part, d.seq)

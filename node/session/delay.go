@@ -58,7 +58,7 @@ func (e *env) addDelay(o *op.Op, millis, at uint64) {
 // dueTimes returns how many due times of delayed messages count against
 // MaxDelayed, including those that pending ops will add.
 func (e *env) dueTimes() int {
-	delayed, deferred := e.view.Delays()
+	delayed, deferred := e.view.Delays().Count()
 	return delayed + deferred + e.delays.proposed
 }
 
@@ -114,7 +114,7 @@ const leaseTickMillis = 10_000
 // that advances log time, or clock.Never.
 func (e *env) nextTick() clock.Instant {
 	period := op.LogMillis(tickMillis)
-	if delayed, _ := e.view.Delays(); delayed == 0 {
+	if delayed, _ := e.view.Delays().Count(); delayed == 0 {
 		period = leaseTickMillis
 	}
 	if e.stopping || period == leaseTickMillis && e.view.Leases() == 0 {
@@ -179,14 +179,14 @@ func (e *env) peekFirst(gp *groupPartition, last op.Sequence, now op.LogMillis) 
 	if k := gp.deferrals; k != nil && k.ops > 0 && k.earliest <= now {
 		return f // wait until the Defer is applied (deferrals invariant 1); onDeferred wakes the PULL
 	}
-	if d, ok := e.view.NextDeferred(gp.group.id, gp.part, gp.lastDeferred()); ok {
-		downtime := e.view.Downtime()
+	if d, ok := e.view.Delays().NextDeferred(gp.group.id, gp.part, gp.lastDeferred()); ok {
+		downtime := e.view.Delays().Downtime()
 		if d.Due <= now+downtime {
 			return upcoming{Delayed: d}
 		}
 		f.deferredDue = d.Due - downtime
 	}
-	if _, f.nextDue = e.view.NotDue(gp.group.topic, gp.part, gp.nextFirst, now, 1); f.nextDue == 0 && gp.nextFirst <= last {
+	if _, f.nextDue = e.view.Delays().NotDue(gp.group.topic, gp.part, gp.nextFirst, now, 1); f.nextDue == 0 && gp.nextFirst <= last {
 		f.Sequence = gp.nextFirst
 	}
 	return f
@@ -242,7 +242,7 @@ func (ps *pulls) deferRun(gp *groupPartition) verdict {
 	case !ps.endRun(gp):
 		return endPull
 	}
-	n, earliest := ps.view.NotDue(gp.group.topic, gp.part, gp.nextFirst, v.logNow, min(machine.DeferMax, share*deferPerLoad, ps.deferRoom()))
+	n, earliest := ps.view.Delays().NotDue(gp.group.topic, gp.part, gp.nextFirst, v.logNow, min(machine.DeferMax, share*deferPerLoad, ps.deferRoom()))
 	ps.proposal = op.Op{Kind: op.KindDefer, Group: gp.group.id, Partition: gp.part, Count: uint32(n), Sequence: gp.nextFirst, Ownership: gp.epoch}
 	v.refused = ps.propose(Ref{})
 	if v.refused != wire.CodeOK {
@@ -268,10 +268,10 @@ func (ps *pulls) deferRun(gp *groupPartition) verdict {
 func (c *dueCounter) countDeferred(gp *groupPartition) bool {
 	for d := gp.lastDeferred(); !c.pending; {
 		var ok bool
-		if d, ok = c.ps.view.NextDeferred(gp.group.id, gp.part, d); !ok {
+		if d, ok = c.ps.view.Delays().NextDeferred(gp.group.id, gp.part, d); !ok {
 			break
 		}
-		if downtime := c.ps.view.Downtime(); d.Due > c.ps.serving.logNow+downtime {
+		if downtime := c.ps.view.Delays().Downtime(); d.Due > c.ps.serving.logNow+downtime {
 			c.ps.retryAtLogTime(d.Due - downtime)
 			break
 		}
@@ -285,7 +285,7 @@ func (c *dueCounter) countDeferred(gp *groupPartition) bool {
 // skips reports whether the undelivered message seq is delayed and not due yet.
 // If so, it schedules another try of the PULL for the due time.
 func (c *dueCounter) skips(gp *groupPartition, seq op.Sequence) bool {
-	n, due := c.ps.view.NotDue(gp.group.topic, gp.part, seq, c.ps.serving.logNow, 1)
+	n, due := c.ps.view.Delays().NotDue(gp.group.topic, gp.part, seq, c.ps.serving.logNow, 1)
 	c.ps.retryAtLogTime(due)
 	c.ps.work.Visit(n)
 	c.seen += n

@@ -201,8 +201,8 @@ func (ds *deliveries) onDropped(o *op.Op, res *machine.Result) {
 	if res.Code != wire.CodeOK || gp == nil || gp.owner == nil {
 		return
 	}
-	ds.work.Visit(len(ds.view.Dropped()))
-	for _, seq := range ds.view.Dropped() {
+	ds.work.Visit(len(ds.view.Retention().Dropped()))
+	for _, seq := range ds.view.Retention().Dropped() {
 		if i := ds.find(gp, seq); i != none && ds.messages.at(i).state != msgLeased {
 			ds.remove(i)
 		}
@@ -210,7 +210,7 @@ func (ds *deliveries) onDropped(o *op.Op, res *machine.Result) {
 	if gp.unreadable <= res.Sequence {
 		gp.unreadable = 0
 	}
-	gp.nextFirst = max(gp.nextFirst, ds.view.GapSet(o.Topic, o.Partition).Skip(res.Sequence+1))
+	gp.nextFirst = max(gp.nextFirst, ds.view.Retention().GapSet(o.Topic, o.Partition).Skip(res.Sequence+1))
 	gp.wakePull()
 }
 

@@ -10,15 +10,15 @@ import (
 // isDoomed reports whether an erasure has removed rec, or is about to. Such a
 // record must not be sent.
 func (e *env) isDoomed(gp *groupPartition, rec *format.Record) bool {
-	if !e.view.HasErasures() {
+	if !e.view.Erasures().Any() {
 		return false
 	}
 	topic := gp.group.topic
-	if !e.view.IsKept(topic, gp.part, rec.Sequence) || e.view.Removing() == 0 {
-		return !e.view.IsKept(topic, gp.part, rec.Sequence)
+	if !e.view.Erasures().IsKept(topic, gp.part, rec.Sequence) || e.view.Erasures().Removing() == 0 {
+		return !e.view.Erasures().IsKept(topic, gp.part, rec.Sequence)
 	}
 	tags := rec.OwnerTags(e.view.TopicDigest(topic), gp.part)
-	return e.view.Doomed(topic, gp.part, rec.Sequence, tags[:]...) != 0
+	return e.view.Erasures().Doomed(topic, gp.part, rec.Sequence, tags[:]...) != 0
 }
 
 // ErasureIsBeginning reports whether a Begin is proposed and not yet applied.
@@ -28,7 +28,7 @@ func (s *Sessions) ErasureIsBeginning() bool { return len(s.erasuresBeginning) >
 // mayJoinErased reports whether a publish with this name could be merged into a
 // job that an erasure removes, and so be lost.
 func (e *env) mayJoinErased(topic op.TopicID, name []byte) bool {
-	return len(e.erasuresBeginning) > 0 || e.view.NameIsDoomed(topic, name, func(job machine.JobPlace) (op.OwnerTags, bool) {
+	return len(e.erasuresBeginning) > 0 || e.view.Erasures().NameIsDoomed(topic, name, func(job machine.JobPlace) (op.OwnerTags, bool) {
 		rec, found := e.broker.Record(topic, job.Partition, job.Sequence)
 		return op.LabelOf(e.view.TopicDigest(topic), rec.Key, rec.Headers).OwnerTags, found != LookupPending
 	})
@@ -59,7 +59,7 @@ func (s *Sessions) onErased(o *op.Op, res *machine.Result) {
 					ds.remove(i)
 				}
 			}
-			gp.unreadable, gp.nextFirst = 0, s.view.NextKept(o.Topic, o.Partition, gp.nextFirst)
+			gp.unreadable, gp.nextFirst = 0, s.view.Retention().NextKept(o.Topic, o.Partition, gp.nextFirst)
 			gp.wakePull()
 		}
 	}

@@ -105,7 +105,7 @@ func (e *env) setContent(m *wire.Msg, c *clientConn, rec *format.Record) {
 			m.Flags |= wire.FlagMsgWorkflow
 			m.Workflow, m.WorkflowTag = id.Sequence, id.Tag
 		}
-		if e.view.KeepsHistory(job.Group) {
+		if e.view.History().Keeps(job.Group) {
 			m.Flags |= wire.FlagMsgHistory
 		}
 	}

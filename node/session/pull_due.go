@@ -103,7 +103,7 @@ func (c *dueCounter) countNew(gp *groupPartition) bool {
 			return true
 		}
 	}
-	gaps := c.ps.view.GapSet(gp.group.topic, gp.part)
+	gaps := c.ps.view.Retention().GapSet(gp.group.topic, gp.part)
 	for seq := gp.nextFirst; seq <= last && !c.pending; seq = gaps.Skip(seq + 1) {
 		due := !delays || !c.skips(gp, seq)
 		enough := due && c.add(gp, seq)

@@ -390,7 +390,7 @@ func (e *env) skipsCopy(gp *groupPartition, rec *format.Record) bool {
 // advanceFirst raises gp.nextFirst by n messages, and then past any records
 // that retention has removed. Apply moves the group's cursor in the same way.
 func (e *env) advanceFirst(gp *groupPartition, n int) {
-	gp.nextFirst = e.view.GapSet(gp.group.topic, gp.part).Skip(gp.nextFirst + op.Sequence(n))
+	gp.nextFirst = e.view.Retention().GapSet(gp.group.topic, gp.part).Skip(gp.nextFirst + op.Sequence(n))
 }
 
 // skipFirst proposes a Skip op that moves the group past the message at

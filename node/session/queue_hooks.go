@@ -158,7 +158,7 @@ func (hs *hooks) start(id workflows.HookID) bool {
 // It does the same if the job is itself a dead letter in a named queue, because
 // the end of a dead letter must not start a hook.
 func (hs *hooks) readEnded(topic op.TopicID, h *workflows.HookView) (format.Record, Lookup) {
-	if job := h.Ended; hs.view.NextKept(topic, job.Partition, job.Sequence) == job.Sequence {
+	if job := h.Ended; hs.view.Retention().NextKept(topic, job.Partition, job.Sequence) == job.Sequence {
 		rec, found := hs.broker.Record(topic, job.Partition, job.Sequence)
 		if joboption.IsDeadLetter(rec.Headers) {
 			rec = format.Record{}

@@ -186,7 +186,7 @@ func (rs *receipts) keepLog(r request, x wire.Receipt, log []byte) bool {
 	if !rs.admit(r, x) {
 		return false
 	}
-	if rs.view.KeepsHistory(op.GroupID(x.GroupID)) && rs.isNewest(x) {
+	if rs.view.History().Keeps(op.GroupID(x.GroupID)) && rs.isNewest(x) {
 		rs.work.Copy(len(log))
 		log = rs.withoutQuotes(x, log, wire.MaxJobLog)
 		rs.shared.Activity.Logs.Set(op.DeliveryID(x.DeliveryID), r.c.UserName(), log)

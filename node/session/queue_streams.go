@@ -333,7 +333,7 @@ func (sr *streamReads) answer(c *clientConn, x *streamRead) bool {
 	case page.IsIdle && x.waits && !isRefused:
 		x.awaited = page.Current
 		sr.waiting.Add(waitKey(x.awaited, x.number))
-		if sr.view.HasBudgets(job.Group) {
+		if sr.view.Budgets().Any(job.Group) {
 			sr.watchBudgets(job.Group)
 		}
 	case (isRefused || page.MayBeStale || !x.waits) && !sr.reads.LedAt(x.arrived):

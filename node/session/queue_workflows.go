@@ -233,7 +233,7 @@ func (ws *workflowCalls) changeOf(r request, m *wire.WorkflowRequest) op.Workflo
 // after a workflow restarts. Once half of MaxMessageIDs is used, it returns 0,
 // and they are kept only as retry ids, which have a separate limit.
 func (ws *workflowCalls) signalIDMillis(topic op.TopicID) uint32 {
-	if all, _ := ws.view.MessageIDs(0); all >= ws.cfg.MaxMessageIDs/2 {
+	if all, _ := ws.view.Duplicates().MessageIDs(0); all >= ws.cfg.MaxMessageIDs/2 {
 		return 0
 	}
 	return uint32(ws.topicSetting(topic, op.SettingDedupWindow))
@@ -558,13 +558,13 @@ func (ws *workflowCalls) onCallOutcome(ref uint64, o *op.Op, res *machine.Result
 	switch c := o.WorkflowChange(); {
 	case call.code != wire.CodeOK, c.Action == op.WorkflowWrite, o.Refund:
 	case o.Kind == op.KindCharge:
-		call.result.Budget = ws.view.MeteredWait(op.Origin{Group: o.Group, Partition: o.Partition, Sequence: o.Sequence}, uint64(ws.wall))
+		call.result.Budget = ws.view.Budgets().MeteredWait(op.Origin{Group: o.Group, Partition: o.Partition, Sequence: o.Sequence}, uint64(ws.wall))
 	case res.Workflow.Suspended:
 		call.result.Suspended = true
 	case res.Cancelled:
 		call.code, call.message = wire.CodeJobCancelled, "the job is cancelled: stop working on it and give it back"
 	case c.Action == op.WorkflowMeter:
-		call.result.Budget = ws.view.MeteredWait(c.Job, uint64(ws.wall))
+		call.result.Budget = ws.view.Budgets().MeteredWait(c.Job, uint64(ws.wall))
 	case c.Action == op.WorkflowSuspend:
 		call.result.Ready = ws.view.Workflows().ReadySteps(c.Job, c.Value)
 	case c.Action == op.WorkflowPatch:
@@ -677,7 +677,7 @@ func (ws *workflowCalls) readValue(call *workflowCall) bool {
 		call.code, call.message = ws.notServing()
 		return true
 	}
-	if ws.conns.jobTag(call.topic) != call.tag || ws.view.NextKept(call.topic, op.StepsPartition, call.value) != call.value {
+	if ws.conns.jobTag(call.topic) != call.tag || ws.view.Retention().NextKept(call.topic, op.StepsPartition, call.value) != call.value {
 		call.code, call.message = wire.CodeUnknownDelivery, "the workflow of this receipt is gone"
 		return true
 	}

@@ -56,7 +56,7 @@ func WhyOutputIsHidden(v machine.View, user *access.User, job op.Origin, publish
 // another user gets the same error before the job starts.
 func PublisherOf(v machine.View, topic op.TopicID, job op.Origin, read func(op.PartitionID, op.Sequence) (format.Record, bool)) op.Publisher {
 	label := v.Label(job)
-	if label.Publisher == op.AnyPublisher && v.NextKept(topic, job.Partition, job.Sequence) == job.Sequence {
+	if label.Publisher == op.AnyPublisher && v.Retention().NextKept(topic, job.Partition, job.Sequence) == job.Sequence {
 		rec, _ := read(job.Partition, job.Sequence)
 		label, _ = op.CutLabel(rec.Headers)
 	}

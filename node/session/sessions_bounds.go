@@ -24,7 +24,7 @@ func (s *Sessions) Bounds() error {
 	if err := s.groups.checkBounds(); err != nil {
 		return err
 	}
-	if _, n := s.view.Delays(); n > 2*s.cfg.MaxDelayed {
+	if _, n := s.view.Delays().Count(); n > 2*s.cfg.MaxDelayed {
 		return fmt.Errorf("session: %d messages are deferred, %d at most", n, 2*s.cfg.MaxDelayed)
 	}
 	topicOf := func(id op.GroupID) op.TopicID {

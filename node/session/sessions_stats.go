@@ -59,13 +59,13 @@ func (s *Sessions) Stats() Stats {
 // when it is nearly full, so high usage is normal.
 func (s *Sessions) Limits(to []limits.Use) []limits.Use {
 	v, c := s.view, &s.cfg
-	ids, _ := v.MessageIDs(0)
+	ids, _ := v.Duplicates().MessageIDs(0)
 	ends, ahead := v.Ends()
 	return append(to,
 		limits.Of("max_delayed", s.dueTimes(), c.MaxDelayed, "publishes with a delay are refused"),
 		limits.Of("max_message_ids", ids, c.MaxMessageIDs, "publishes with a new id are refused"),
-		limits.Of("job_names", v.Names().Jobs, wire.MaxNamedJobs, "jobs with a new name are refused"),
-		limits.Of("job_names_bytes", v.Names().Bytes, wire.MaxJobNamesBytes, "jobs with a new name are refused"),
+		limits.Of("job_names", v.Names().Counts().Jobs, wire.MaxNamedJobs, "jobs with a new name are refused"),
+		limits.Of("job_names_bytes", v.Names().Counts().Bytes, wire.MaxJobNamesBytes, "jobs with a new name are refused"),
 		limits.Of("cancelled_ahead", ahead, machine.AheadMax, "cancels and replaces are refused"),
 		limits.Of("workflows_max_bytes", v.WorkflowCounts().Bytes, newWorkflowsMax(c.WorkflowsMaxBytes), "new workflows wait"),
 		limits.Of("streams_bytes", s.workflows.usedForChunks(), chunksMax(c.WorkflowsMaxBytes), "chunks of streams are dropped; it is half of workflows_max_bytes"),
@@ -76,11 +76,11 @@ func (s *Sessions) Limits(to []limits.Use) []limits.Use {
 		limits.Of("max_topics", v.Topics(), int(v.Settings().MaxTopics), "new topics are refused"),
 		limits.Of("max_partitions", v.Partitions(), c.MaxPartitions, "new topics are refused"),
 		limits.Of("groups", v.Groups(), machine.MaxGroups, "new groups are refused"),
-		limits.Of("schedules", v.AllSchedules(), wire.MaxSchedules, "new schedules are refused"),
-		limits.Of("schedules_bytes", v.ScheduleBytes(), wire.MaxSchedulesBytes, "new schedules are refused"),
+		limits.Of("schedules", v.Schedules().Count(), wire.MaxSchedules, "new schedules are refused"),
+		limits.Of("schedules_bytes", v.Schedules().Bytes(), wire.MaxSchedulesBytes, "new schedules are refused"),
 		limits.Of("attributes_bytes", v.AttributeBytes(), machine.AllAttributesBytesMax, "new attributes are refused"),
 		limits.Of("job_ends", ends, machine.EndsMax, "the ends of jobs are forgotten early"),
-		limits.Of("result_chains", v.ResultChains(), machine.ResultChainsMax, "results are forgotten early"),
+		limits.Of("result_chains", v.Results().Chains(), machine.ResultChainsMax, "results are forgotten early"),
 	)
 }
 

@@ -18,7 +18,7 @@ func (h sharedHost) StampOf(tags op.OwnerTags) wire.Stamp {
 	if tags == (op.OwnerTags{}) || h.view.Settings().Version < feature.Stamps {
 		return wire.Stamp{}
 	}
-	_, newest := h.view.Erasures()
+	_, newest := h.view.Erasures().Count()
 	return wire.Stamp{Cluster: h.conns.stampCluster(), Erasure: newest, Own: uint32(tags.Own), Root: uint32(tags.Root)}
 }
 
@@ -53,11 +53,11 @@ func (cs *connections) admitStamp(topic op.TopicID, key []byte, headers wire.Hea
 	}
 
 	sent := machine.HandlerPublish{Stamp: stamp, Topic: topic, Key: key, Headers: cs.unstamped}
-	if cs.view.IsOvertaken(&sent) {
+	if cs.view.Erasures().IsOvertaken(&sent) {
 		return nil, wire.CodeUnknownDelivery, "the job of this handler was erased: stop working on it"
 	}
 	// Apply may still reject a proposed erasure, so it must not drop anything.
-	if slices.ContainsFunc(cs.erasuresBeginning, func(e *op.Receipt) bool { return cs.view.Overtakes(e, &sent) }) {
+	if slices.ContainsFunc(cs.erasuresBeginning, func(e *op.Receipt) bool { return cs.view.Erasures().Overtakes(e, &sent) }) {
 		return nil, wire.CodeBackpressure, "an erasure of this handler's job is beginning: try again"
 	}
 	return cs.unstamped, wire.CodeOK, ""

@@ -80,7 +80,7 @@ func (ts *topics) forgetProducers() {
 	if ts.forgetting > 0 {
 		return
 	}
-	for p := range ts.view.ForgetCandidates(ts.broker.LogTime()) {
+	for p := range ts.view.Duplicates().ForgetCandidates(ts.broker.LogTime()) {
 		ts.proposal = op.Op{Kind: op.KindForgetProducer, Topic: p.Topic, Partition: p.Partition, ProducerID: p.ID}
 		if ts.propose(Ref{}) != wire.CodeOK {
 			return // a later turn tries again
@@ -109,7 +109,7 @@ func (ts *topics) shrinkWindows() {
 	const looksPerCall = 8
 	for range shrinkLooks / looksPerCall {
 		var found bool
-		ts.shrinkCursor, found = ts.view.NextToShrink(ts.shrinkCursor, looksPerCall, ts.broker.LogTime(), &ts.proposal)
+		ts.shrinkCursor, found = ts.view.Duplicates().NextToShrink(ts.shrinkCursor, looksPerCall, ts.broker.LogTime(), &ts.proposal)
 		if found && ts.propose(Ref{}) == wire.CodeOK { // after a refusal, the next pass finds the window again
 			ts.forgetting++
 		}

@@ -30,14 +30,14 @@ func TestProducersForgotten(t *testing.T) {
 	}
 	for !publish() {
 	}
-	active := w.m.View().Producers()
+	active := w.m.View().Duplicates().Producers()
 	w.pass(30 * clock.Second)
 	if !publish() {
 		t.Fatal("a producer was forgotten after half a minute")
 	}
 	w.pass(machine.ForgetIdleMillis * clock.Millisecond)
 	p = w.connected(t, 2) // the first one was silent for too long
-	if n := w.m.View().Producers(); n > active*9/10 || n < active*8/10 {
+	if n := w.m.View().Duplicates().Producers(); n > active*9/10 || n < active*8/10 {
 		t.Fatalf("%d of %d producers are left", n, active)
 	}
 	if publish() {

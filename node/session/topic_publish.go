@@ -125,12 +125,12 @@ func (ts *topics) choosePartition(m *wire.Pub, partitions uint16) uint16 {
 // responded.
 func (ts *topics) answerRepeat(r request, m *wire.Pub, part op.PartitionID) bool {
 	id := op.TopicID(m.TopicID)
-	d := ts.view.Dedup(id, part, m.ProducerID, m.ProducerSeq)
+	d := ts.view.Duplicates().Dedup(id, part, m.ProducerID, m.ProducerSeq)
 	switch d.Verdict {
 	case machine.VerdictDuplicate:
 		if len(m.ID) > 0 {
 			window := machine.StoredView{Partition: part, Sequence: d.Sequence, Epoch: d.Epoch}
-			if first, byID := ts.view.FirstPublish(window, ts.messageID(m), m.Headers, ts.broker.LogTime()); byID {
+			if first, byID := ts.view.Duplicates().FirstPublish(window, ts.messageID(m), m.Headers, ts.broker.LogTime()); byID {
 				part, d.Sequence, d.Epoch = first.Partition, first.Sequence, first.Epoch
 				r.answer().ID = uint16(part)
 			}
@@ -211,7 +211,7 @@ func (a *account) spend(now clock.Instant, bytes uint32) {
 // windows, or else refuses it.
 func (ts *topics) admitsProducer(r request, m *wire.Pub) bool {
 	id := ts.shareOf(r, m)
-	if id == 0 || !ts.view.OverShare(id, m.ProducerSeq == 1, ts.shares.proposed) {
+	if id == 0 || !ts.view.Duplicates().OverShare(id, m.ProducerSeq == 1, ts.shares.proposed) {
 		return true
 	}
 	ts.onNoWindow(r.c.user.Name)
@@ -278,7 +278,7 @@ func (ts *topics) addSignal(o *op.Op, r request, m *wire.Pub) {
 	// limit applies.
 	t, _ := ts.view.Topic(o.Topic)
 	if queue, ok := ts.view.DefaultGroup(t.Name); ok {
-		c.Job, _ = ts.view.LivingJob(queue.ID, m.Name)
+		c.Job, _ = ts.view.Names().LivingJob(queue.ID, m.Name)
 	}
 	ts.workflows.complete(&c)
 	o.Workflow = c.Append(nil)
@@ -289,7 +289,7 @@ func (ts *topics) addSignal(o *op.Op, r request, m *wire.Pub) {
 // has declared them had the permission for their queues. If the job cannot have
 // them, stampHooks rejects r and returns false.
 func (ts *topics) stampHooks(r request, m *wire.Pub) bool {
-	hooked, err := ts.view.WithHooks(op.TopicID(m.TopicID), m.Headers, len(m.Value))
+	hooked, err := ts.view.Declarations().WithHooks(op.TopicID(m.TopicID), m.Headers, len(m.Value))
 	switch {
 	case err != nil:
 		r.refuse(wire.CodeMutationNotPackable, err.Error())
@@ -502,19 +502,19 @@ func (ts *topics) admitsName(r request, m *wire.Pub) bool {
 // PUB of a producer in each commit, because the producer's later PUBs are then
 // out of sequence.
 func (ts *topics) lacksRoomForName(m *wire.Pub) bool {
-	if used := ts.view.Names(); used.Jobs < wire.MaxNamedJobs && used.Bytes+len(m.Name) <= wire.MaxJobNamesBytes {
+	if used := ts.view.Names().Counts(); used.Jobs < wire.MaxNamedJobs && used.Bytes+len(m.Name) <= wire.MaxJobNamesBytes {
 		return false
 	}
-	if _, isRepeat := ts.view.StoredFor(ts.messageID(m), m.Headers, ts.broker.LogTime()); isRepeat {
+	if _, isRepeat := ts.view.Duplicates().StoredFor(ts.messageID(m), m.Headers, ts.broker.LogTime()); isRepeat {
 		return false
 	}
 	t, _ := ts.view.Topic(op.TopicID(m.TopicID))
 	queue, isQueue := ts.view.DefaultGroup(t.Name)
 	if isQueue && string(joboption.IfRunning.In(m.Headers)) == joboption.Join {
-		_, lives := ts.view.LivingJob(queue.ID, m.Name)
+		_, lives := ts.view.Names().LivingJob(queue.ID, m.Name)
 		return !lives
 	}
-	return isQueue && ts.view.JobsNamed(queue.ID, string(m.Name)).Unstarted.Sequence == 0
+	return isQueue && ts.view.Names().JobsNamed(queue.ID, string(m.Name)).Unstarted.Sequence == 0
 }
 
 // keptJob handles a retried PUB with a job name. If the original PUB was
@@ -522,7 +522,7 @@ func (ts *topics) lacksRoomForName(m *wire.Pub) bool {
 // returns that job. Otherwise it returns false.
 func (ts *topics) keptJob(m *wire.Pub, part op.PartitionID) (machine.StoredView, bool) {
 	o := op.Op{Topic: op.TopicID(m.TopicID), Partition: part, ProducerID: m.ProducerID, ProducerSeq: m.ProducerSeq}
-	return ts.view.KeptJob(&o, ts.broker.LogTime())
+	return ts.view.Duplicates().KeptJob(&o, ts.broker.LogTime())
 }
 
 const (
@@ -551,20 +551,20 @@ func (ts *topics) admitsID(r request, m *wire.Pub) bool {
 		return true
 	}
 	user := r.c.shareID()
-	all, own := ts.view.MessageIDs(user)
+	all, own := ts.view.Duplicates().MessageIDs(user)
 	free := ts.cfg.MaxMessageIDs - all - ts.idsProposed - (idsOf(m.Headers) - 1)
 	// A publish with more ids than the limit would wait for ever, so it gets an
 	// empty table to itself.
 	if free > 0 && (user == 0 || own < free) || all+ts.idsProposed == 0 {
 		return true
 	}
-	if _, known := ts.view.StoredFor(ts.messageID(m), m.Headers, ts.broker.LogTime()); known {
+	if _, known := ts.view.Duplicates().StoredFor(ts.messageID(m), m.Headers, ts.broker.LogTime()); known {
 		return true
 	}
 
 	// Message ids expire according to the time of the last op, and a rejection
 	// proposes no op. So propose a Tick to advance that time.
-	if ts.view.MessageIDExpiry() <= ts.broker.LogTime() && ts.broker.Pending() == 0 {
+	if ts.view.Duplicates().MessageIDExpiry() <= ts.broker.LogTime() && ts.broker.Pending() == 0 {
 		ts.proposal = op.Op{Kind: op.KindTick}
 		ts.propose(Ref{})
 	}

@@ -76,8 +76,8 @@ func (e *Eraser) blockAll(seq op.Sequence, cause string) {
 	for _, number := range r.erasures {
 		// Only its tags make the record of a log match. They may be inherited
 		// from any topic, so a receipt's topics spare nothing.
-		x, _ := e.view.NextErasure(number - 1)
-		if !e.visitsLog() || x.Job == "" && e.view.IsOlder(number, r.topic.ID, r.part, seq) {
+		x, _ := e.view.Erasures().Next(number - 1)
+		if !e.visitsLog() || x.Job == "" && e.view.Erasures().IsOlder(number, r.topic.ID, r.part, seq) {
 			e.block(number, seq, cause)
 		}
 	}
@@ -112,7 +112,7 @@ func (r *round) shareDelays() {
 // whether damage is repaired.
 func (e *Eraser) isStillDelayed(number uint32) bool {
 	if o, isBlocked := e.obstacles[number]; isBlocked {
-		return o.isFull && !e.view.HasRoomForHoles(o.topic, o.part) && e.view.IsKept(o.topic, o.part, o.seq)
+		return o.isFull && !e.view.Erasures().HasRoomForHoles(o.topic, o.part) && e.view.Erasures().IsKept(o.topic, o.part, o.seq)
 	}
 	h, isHeld := e.holds[number]
 	if !isHeld || e.pinned(h.topic, h.part, h.seq) != h.seq {

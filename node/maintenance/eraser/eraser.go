@@ -100,8 +100,8 @@ func New(h Host) *Eraser {
 
 // Tick does the work that is due. It is called in each turn.
 func (e *Eraser) Tick() {
-	removed := e.view.LastRemoved()
-	if removed == 0 && e.view.Removing() == 0 || e.host.Phase() != host.Following && e.host.Phase() != host.Serving {
+	removed := e.view.Erasures().LastRemoved()
+	if removed == 0 && e.view.Erasures().Removing() == 0 || e.host.Phase() != host.Following && e.host.Phase() != host.Serving {
 		return
 	}
 	if removed != 0 && removed <= e.host.Applied() {
@@ -114,7 +114,7 @@ func (e *Eraser) Tick() {
 		e.lead = lead{epoch: e.host.Epoch(), cleaningSince: map[uint32]clock.Instant{}}
 	}
 	e.gather()
-	if e.view.Removing() > 0 && e.host.Now() >= e.scanAt {
+	if e.view.Erasures().Removing() > 0 && e.host.Now() >= e.scanAt {
 		e.scan()
 	}
 	if removed != 0 && e.host.Now() >= e.pollAt {
@@ -125,13 +125,13 @@ func (e *Eraser) Tick() {
 
 // gather notices new erasures, and plans when the next round begins.
 func (e *Eraser) gather() {
-	_, newest := e.view.Erasures()
+	_, newest := e.view.Erasures().Count()
 	if newest == e.newest {
 		return
 	}
 	now := e.host.Now()
 	e.newest, e.quietAt, e.gatherEnd = newest, now.Add(gatherPause), cmp.Or(e.gatherEnd, now.Add(gatherMax))
-	if e.round == nil && e.view.Removing() >= machine.RemovingMax {
+	if e.round == nil && e.view.Erasures().Removing() >= machine.RemovingMax {
 		// No further erasure can join, and its caller is waiting.
 		e.scanAt, e.quietAt = now, now
 	}
@@ -140,10 +140,10 @@ func (e *Eraser) gather() {
 // Deadline returns when Tick is next due, even without an input.
 func (e *Eraser) Deadline() clock.Instant {
 	at := clock.Never
-	if e.view.LastRemoved() != 0 && e.host.Accepts() {
+	if e.view.Erasures().LastRemoved() != 0 && e.host.Accepts() {
 		at = e.pollAt
 	}
-	if e.view.Removing() > 0 && e.host.Accepts() && (e.round == nil || !e.round.awaitsInput) {
+	if e.view.Erasures().Removing() > 0 && e.host.Accepts() && (e.round == nil || !e.round.awaitsInput) {
 		at = min(at, e.scanAt)
 	}
 	return max(at, e.host.Now())
@@ -173,9 +173,9 @@ func (e *Eraser) complete() {
 	}
 	isConfirmed := e.agreed != 0 && len(e.host.Unclean(e.agreed, e.confirmAt)) == 0
 	isAgreed, proposed := e.agreed != 0 && len(e.host.Unclean(e.agreed, 0)) == 0, false
-	count, _ := e.view.Erasures()
+	count, _ := e.view.Erasures().Count()
 	e.view.Work().Visit(count / 32)
-	for x, ok := e.view.NextErasure(0); ok; x, ok = e.view.NextErasure(x.Number) {
+	for x, ok := e.view.Erasures().Next(0); ok; x, ok = e.view.Erasures().Next(x.Number) {
 		if x.State != machine.ErasureRemoved {
 			delete(e.cleaningSince, x.Number)
 			continue

@@ -22,7 +22,7 @@ type batches struct {
 // false if it must be called again later.
 func (e *Eraser) remove(number uint32, erased op.ErasedRecord) bool {
 	r, seq := e.round, erased.Sequence
-	b, isKept := &r.batches, e.view.IsKept(r.topic.ID, r.part, seq)
+	b, isKept := &r.batches, e.view.Erasures().IsKept(r.topic.ID, r.part, seq)
 	isOutside := isKept && (seq < b.segment.First || seq > b.segment.Last)
 	if (isOutside || r.topic.ID.IsTwin() && b.records >= lettersBatchedMax) && !e.flush() {
 		return false
@@ -37,7 +37,7 @@ func (e *Eraser) remove(number uint32, erased op.ErasedRecord) bool {
 			cause = causeNoSegment
 		}
 	}
-	if isKept && !e.view.HasRoomForHoles(r.topic.ID, r.part) {
+	if isKept && !e.view.Erasures().HasRoomForHoles(r.topic.ID, r.part) {
 		cause = causeFull
 	}
 	switch {
@@ -123,7 +123,7 @@ func (e *Eraser) locate(seq op.Sequence) (_ op.Gap, isDamaged, isDone bool) {
 		return op.Gap{}, false, false
 	case !ok:
 		return op.Gap{}, e.host.Damaged(r.topic.ID, r.part), true
-	case x.Last == e.view.LastSeq(r.topic.ID, r.part) && !e.view.IsSealed(r.topic.ID, r.part):
+	case x.Last == e.view.LastSeq(r.topic.ID, r.part) && !e.view.Retention().IsSealed(r.topic.ID, r.part):
 		if e.pending == 0 {
 			e.propose(&op.Op{Kind: op.KindTrim, Variant: op.VariantSeal, Topic: r.topic.ID, Partition: r.part})
 		}
@@ -131,7 +131,7 @@ func (e *Eraser) locate(seq op.Sequence) (_ op.Gap, isDamaged, isDone bool) {
 			e.pause(pollPause)
 		}
 		return op.Gap{}, false, false
-	case x.Holes == "" && e.view.IsKept(r.topic.ID, r.part, x.Last):
+	case x.Holes == "" && e.view.Erasures().IsKept(r.topic.ID, r.part, x.Last):
 		// If the file of the next segment is missing, x is too long.
 		if _, ok := e.read(x.Last); !ok {
 			return op.Gap{}, !r.awaitsInput, !r.awaitsInput

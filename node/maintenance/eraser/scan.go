@@ -92,7 +92,7 @@ func (e *Eraser) beginRound() bool {
 		e.scanAt = at
 		return false
 	}
-	r := &round{upTo: e.newest, erasures: e.view.RemovingUpTo(e.newest), delays: delays{map[uint32]hold{}, map[uint32]obstacle{}}}
+	r := &round{upTo: e.newest, erasures: e.view.Erasures().RemovingUpTo(e.newest), delays: delays{map[uint32]hold{}, map[uint32]obstacle{}}}
 	mayFinish := func(number uint32) bool { return !e.isStillDelayed(number) }
 	if !e.mustRepeat && !slices.ContainsFunc(r.erasures, mayFinish) {
 		e.pause(pollPause)
@@ -110,7 +110,7 @@ func (e *Eraser) beginStage() {
 		return
 	}
 	// The last round's ops may have ended some erasures since this one began.
-	r.erasures = e.view.RemovingUpTo(r.upTo)
+	r.erasures = e.view.Erasures().RemovingUpTo(r.upTo)
 	if len(r.erasures) == 0 {
 		e.round = nil
 		return
@@ -171,7 +171,7 @@ func (e *Eraser) endRound() {
 
 func (e *Eraser) nextMark() {
 	r := e.round
-	next, ok := e.view.NextMark(r.mark)
+	next, ok := e.view.Erasures().NextMark(r.mark)
 	if !ok || next.Number > r.upTo {
 		e.endStage()
 		return
@@ -236,7 +236,7 @@ func (e *Eraser) visitPartition() {
 		if r.stage == stageRecords || e.removeTrimmed() {
 			r.seq = 1
 		}
-	case isThere && e.view.NextKept(t.ID, r.part, r.seq) <= r.end:
+	case isThere && e.view.Retention().NextKept(t.ID, r.part, r.seq) <= r.end:
 		for i := 0; i < recordsPerVisit && e.visitRecord(); i++ {
 		}
 	case !e.flush():
@@ -283,11 +283,11 @@ func (e *Eraser) visitRow() bool {
 	if r.seq != 0 || r.part >= op.ResultsPartition {
 		return false
 	}
-	job := op.Origin{Group: e.view.NextReader(r.topic.ID, r.reader), Partition: r.part, Sequence: r.row}
+	job := op.Origin{Group: e.view.Erasures().NextReader(r.topic.ID, r.reader), Partition: r.part, Sequence: r.row}
 	if job.Group == 0 {
 		return false
 	}
-	seq, isStray := e.view.NextDeadJob(job)
+	seq, isStray := e.view.Erasures().NextDeadJob(job)
 	if r.stage == stageRecords {
 		seq, isStray = e.view.Workflows().NextLabelled(job).Sequence, false
 	}
@@ -307,14 +307,14 @@ func (e *Eraser) visitRow() bool {
 // anyErasure returns an erasure of this round, for what belongs to none.
 func (e *Eraser) anyErasure() uint32 { return e.round.erasures[0] }
 
-// doomed is machine.View.Doomed for the erasures of this round. It also notes
+// doomed is machine.ErasureView.Doomed for the erasures of this round. It also notes
 // which later ones match too.
 func (e *Eraser) doomed(t op.TopicID, p op.PartitionID, seq op.Sequence, tags ...op.OwnerTag) uint32 {
-	r, first := e.round, e.view.Doomed(t, p, seq, tags...)
+	r, first := e.round, e.view.Erasures().Doomed(t, p, seq, tags...)
 	if first == 0 || first > r.upTo {
 		return 0
 	}
-	for later := e.view.NextDoomed(first, t, p, seq, tags...); later != 0 && later <= r.upTo; later = e.view.NextDoomed(later, t, p, seq, tags...) {
+	for later := e.view.Erasures().NextDoomed(first, t, p, seq, tags...); later != 0 && later <= r.upTo; later = e.view.Erasures().NextDoomed(later, t, p, seq, tags...) {
 		e.view.Work().Visit(1)
 		r.noteOverlap(first, later)
 	}
@@ -342,7 +342,7 @@ func (e *Eraser) pinned(t op.TopicID, p op.PartitionID, seq op.Sequence) op.Sequ
 // at once.
 func (e *Eraser) visitRecord() bool {
 	r := e.round
-	if r.seq = e.view.NextKept(r.topic.ID, r.part, r.seq); r.seq > r.end {
+	if r.seq = e.view.Retention().NextKept(r.topic.ID, r.part, r.seq); r.seq > r.end {
 		return false
 	}
 	number, erased := uint32(0), op.ErasedRecord{Sequence: r.seq}
@@ -399,7 +399,7 @@ func (e *Eraser) match(rec *format.Record) (number uint32, previous op.Sequence)
 func (e *Eraser) noteResult(number uint32, rec *format.Record) {
 	t := &e.round.topic
 	key, _ := format.ResultKeyOf(rec)
-	if g, ok := e.view.Group(key.Group); ok && g.Topic == t.ID && !e.view.HadResult(key.Group, key.Partition, key.Sequence) {
+	if g, ok := e.view.Group(key.Group); ok && g.Topic == t.ID && !e.view.Results().Had(key.Group, key.Partition, key.Sequence) {
 		c := &op.ErasureChange{Action: op.EraseNoteResults, Number: number, Serial: t.Serial, Records: []op.ErasedRecord{{Sequence: key.Sequence}}}
 		e.propose(&op.Op{Kind: op.KindErase, Topic: t.ID, Partition: key.Partition, Group: key.Group, Erasure: c})
 	}

@@ -112,7 +112,7 @@ func New(h Host) *Trimmer { return &Trimmer{host: h, nextAt: clock.Never} }
 // on the terms.
 func (k *Trimmer) BeginEpoch(c Config) {
 	view := k.host.View()
-	*k = Trimmer{host: k.host, config: c, earlyTrims: k.earlyTrims, terms: view.HistoryTerms(), level: noLevel}
+	*k = Trimmer{host: k.host, config: c, earlyTrims: k.earlyTrims, terms: view.History().Terms(), level: noLevel}
 	if k.config.Millis != 0 || k.hasTerms() {
 		k.proposeTerms()
 	}
@@ -231,7 +231,7 @@ func (k *Trimmer) Tick() {
 
 // visit measures the history of k.topic, and trims it if necessary.
 func (k *Trimmer) visit(view machine.View) {
-	span, store := view.History(k.topic), k.host.Store()
+	span, store := view.History().Span(k.topic), k.host.Store()
 	stored := view.FirstSeq(k.topic, op.HistoryPartition)
 	if stored > span.Last {
 		// The history is empty. Count it anyway if it is enabled, so that

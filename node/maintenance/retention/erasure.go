@@ -83,7 +83,7 @@ func (p *Planner) planErasures() {
 		// Keep to the schedule if this round is only a little late. After a
 		// long delay, the missed beats are not made up in a burst.
 		e.beatAt = max(e.beatAt.Add(pause), p.now.Mono.Add(pause/2))
-		if p.view.HasRemoved() {
+		if p.view.Retention().HasRemoved() {
 			p.propose(op.Op{Kind: op.KindForgetProducer}) // a no-op without a topic; the next checkpoint needs a new entry
 		}
 	}
@@ -210,7 +210,7 @@ func (p *Planner) searchErased(t *topic) {
 	middle := e.high - (e.high-e.scan.last)/2
 	// A removed record cannot be read, so the next existing record stands in
 	// for it.
-	kept := p.view.NextKept(r.topic, v.part, middle)
+	kept := p.view.Retention().NextKept(r.topic, v.part, middle)
 	switch rec, status := p.host.Store().ReadFor(segment.ForChange, r.topic, v.part, kept); {
 	case status == segment.Pending:
 		r.reading = true
@@ -238,7 +238,7 @@ func (p *Planner) eraseNextSegment() {
 		return
 	default:
 		run := e.found.At(0)
-		seq = p.view.NextKept(r.topic, v.part, max(run.First, e.takenTo+1))
+		seq = p.view.Retention().NextKept(r.topic, v.part, max(run.First, e.takenTo+1))
 		if seq > run.Last { // the whole run has been removed since the scan
 			e.takenTo = seq - 1
 			return

@@ -100,7 +100,7 @@ func (p *Planner) beginGaps() {
 // cancelled.
 func (p *Planner) isSettledAheadFrom(seq op.Sequence) bool {
 	v := &p.round.visit
-	return p.view.SettledAheadIn(v.behind, v.part, op.Gap{First: seq, Last: math.MaxUint64})
+	return p.view.Retention().SettledAheadIn(v.behind, v.part, op.Gap{First: seq, Last: math.MaxUint64})
 }
 
 // mayBeSettled reports whether the segment x is worth scanning for settled
@@ -108,7 +108,7 @@ func (p *Planner) isSettledAheadFrom(seq op.Sequence) bool {
 // has no cancelled jobs in it.
 func (p *Planner) mayBeSettled(x op.Gap) bool {
 	v := &p.round.visit
-	return x.Last < v.reached || p.view.SettledAheadIn(v.behind, v.part, x)
+	return x.Last < v.reached || p.view.Retention().SettledAheadIn(v.behind, v.part, x)
 }
 
 // segmentOf returns the segment that contains seq, with its existing holes. It
@@ -133,7 +133,7 @@ func (p *Planner) lastSegment() (format.SparseSegment, bool) {
 // records is removed.
 func (p *Planner) isGrowing(x op.Gap) bool {
 	r, v := &p.round, &p.round.visit
-	return x.Last == p.view.LastSeq(r.topic, v.part) && !p.view.IsSealed(r.topic, v.part)
+	return x.Last == p.view.LastSeq(r.topic, v.part) && !p.view.Retention().IsSealed(r.topic, v.part)
 }
 
 func (p *Planner) seal() {
@@ -189,7 +189,7 @@ func (p *Planner) nextSegment() {
 		p.beginHoles(next.First)
 		return
 	}
-	if p.isGrowing(next) || p.view.HasDelayed(r.topic, v.part, next) {
+	if p.isGrowing(next) || p.view.Retention().HasDelayed(r.topic, v.part, next) {
 		// Whatever the groups have settled, a segment cannot become a gap while
 		// it is appended to, or has a message that is not due yet.
 		p.beginHoles(next.First)
@@ -281,11 +281,11 @@ func (p *Planner) readTimeOfSegment(t *topic) segment.Status {
 	}
 	// If the segment's last record has been removed, use the time of the next
 	// record that still exists.
-	kept := p.view.NextKept(r.topic, v.part, last)
+	kept := p.view.Retention().NextKept(r.topic, v.part, last)
 	if kept > p.view.LastSeq(r.topic, v.part) {
 		// No record follows the hole, so the last record before it is the
 		// youngest.
-		hole, _ := p.view.GapSet(r.topic, v.part).Find(last)
+		hole, _ := p.view.Retention().GapSet(r.topic, v.part).Find(last)
 		kept = hole.First - 1
 	}
 	rec, status := p.host.Store().ReadFor(segment.ForChange, r.topic, v.part, kept)
@@ -304,7 +304,7 @@ func (p *Planner) readTimeOfSegment(t *topic) segment.Status {
 func (p *Planner) passDueTimesOfSegment(t *topic) {
 	r, v, w := &p.round, &p.round.visit, &p.round.visit.walk
 	since := int64(p.host.LogTime()) - int64(t.millis)
-	next, found := p.view.NextDueAfter(r.topic, v.part, w.aged+1, w.segment.Last, since)
+	next, found := p.view.Retention().NextDueAfter(r.topic, v.part, w.aged+1, w.segment.Last, since)
 	w.aged = next - 1
 	switch {
 	case found:
@@ -322,7 +322,7 @@ func (p *Planner) proposeGap(x op.Gap) {
 	// one.
 	whole := w.store.Gaps(r.topic, v.part)
 	fits := whole.Len() < op.ManyGapsMax || whole.Has(x.First-1) || whole.Has(x.Last+1)
-	if fits && p.view.TakesGap(r.topic, v.part, x) {
+	if fits && p.view.Retention().TakesGap(r.topic, v.part, x) {
 		p.propose(op.NewGap(r.topic, v.part, x))
 	}
 }

@@ -35,7 +35,7 @@ func (p *Planner) beginHidden() bool {
 		r.nextHidden++
 		isUsed := p.view.LastSeq(r.topic, h.ID) >= p.view.FirstSeq(r.topic, h.ID)
 		if h.Age == op.SettingHistory {
-			isUsed = p.view.History(r.topic).IsOn
+			isUsed = p.view.History().Span(r.topic).IsOn
 		}
 		if isUsed {
 			r.hidden, r.left = h, 1
@@ -66,7 +66,7 @@ func (p *Planner) ruleOfResults(id op.TopicID) rule {
 	p.view.Work().Visit(len(readers) / readersPerVisit)
 	for _, id := range readers {
 		if g, _ := p.view.Group(id); g.Shared {
-			r.millis = max(r.millis, uint64(p.view.KeepFinished(id)))
+			r.millis = max(r.millis, uint64(p.view.Results().KeepFinished(id)))
 		}
 	}
 	return r
@@ -96,7 +96,7 @@ func (p *Planner) trimSome() bool {
 func (p *Planner) unsettledIn(group op.GroupID, x op.Gap) op.Sequence {
 	r := &p.round
 	if !r.goesByPin() {
-		return cmp.Or(p.view.UnsettledIn(group, r.visit.part, x), p.view.Workflows().PinnedIn(r.topic, r.visit.part, x))
+		return cmp.Or(p.view.Retention().UnsettledIn(group, r.visit.part, x), p.view.Workflows().PinnedIn(r.topic, r.visit.part, x))
 	}
 	if live, ok := r.hidden.Pin(p.view.Workflows(), r.topic, x.First); ok && live.First <= x.Last {
 		return max(live.First, x.First)

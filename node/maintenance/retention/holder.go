@@ -16,7 +16,7 @@ func (p *Planner) Holder(id op.TopicID, part op.PartitionID) Holder {
 	if t == nil || !t.partitions[part].held {
 		return Holder{}
 	}
-	last, due := p.view.LastSeq(id, part), p.view.DueTo(id, part)
+	last, due := p.view.LastSeq(id, part), p.view.Retention().DueTo(id, part)
 	group := t.partitions[part].slowest
 	// The group may have been deleted since the last round. It is blamed only
 	// if its first unsettled message comes before the first message that is not

@@ -202,7 +202,7 @@ func (p *Planner) scanForHoles() {
 func (p *Planner) weighKept() {
 	r, v, h := &p.round, &p.round.visit, &p.round.visit.walk.holes
 	s := &h.scale
-	if next := h.found.Skip(p.view.NextKept(r.topic, v.part, s.seq)); next > s.seq {
+	if next := h.found.Skip(p.view.Retention().NextKept(r.topic, v.part, s.seq)); next > s.seq {
 		s.seq = next
 		return
 	}
@@ -285,7 +285,7 @@ func (p *Planner) proposeSomeHoles(x format.SparseSegment, holes op.Gaps) (rest 
 
 	some := holes[:min(len(holes), op.TrimHolesMax*op.GapSize)]
 	p.view.Work().Copy(len(some))
-	fits := x.Holes != "" || some.Len() <= p.view.HolesLeft(r.topic, v.part)
+	fits := x.Holes != "" || some.Len() <= p.view.Retention().HolesLeft(r.topic, v.part)
 	if !fits || !p.propose(op.NewHoles(r.topic, v.part, x.Gap, some)) {
 		return ""
 	}

@@ -123,7 +123,7 @@ func (p *Planner) count(k op.Kind, n int) {
 func (p *Planner) OnApplied(o *op.Op, res *machine.Result) {
 	p.count(o.Kind, -1)
 	p.notePrompt(o)
-	if res.StepRecord.Present || len(p.view.HistoryRecords()) > 0 {
+	if res.StepRecord.Present || len(p.view.History().Records()) > 0 {
 		// The op has added a record to a hidden partition, which has a
 		// retention rule of its own. If no topic has a rule, no round may be
 		// planned yet (invariant 4).
@@ -214,7 +214,7 @@ func (p *Planner) Tick(now clock.Reading) {
 		case r.left == 0 && !p.beginHidden():
 			t, ok := p.view.NextTopic(r.topic)
 			r.topic, r.left, r.inGroups = t.ID, t.Partitions, !ok
-			r.hasSpent = p.view.HasSpentLetters(t.ID)
+			r.hasSpent = p.view.Retention().HasSpentLetters(t.ID)
 			r.ruled = r.ruled || p.setting(t.ID, op.SettingGroupIdle) > 0
 		default:
 			p.continueTopic()

@@ -88,7 +88,7 @@ func (p *Planner) trimPromptly() {
 		if len(readers) == 0 || len(readers) > promptReadersMax || !p.ruleOf(key.topic).isPrompt() {
 			continue
 		}
-		to := p.view.DueTo(key.topic, key.part)
+		to := p.view.Retention().DueTo(key.topic, key.part)
 		for _, g := range readers {
 			c, _ := p.view.Cursor(g, key.part)
 			to = min(to, c.Floor)

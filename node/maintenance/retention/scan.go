@@ -45,7 +45,7 @@ func (p *Planner) continueScan(s *scan) bool {
 	p.view.Work().Visit(looksPerStep / looksPerVisit)
 	delayed, isDelayed := op.Sequence(0), false // no record below delayed must be kept because of its due time
 	for looks := 0; looks < looksPerStep && !s.isDone(); looks++ {
-		if next := p.view.NextKept(r.topic, v.part, s.seq); next > s.seq {
+		if next := p.view.Retention().NextKept(r.topic, v.part, s.seq); next > s.seq {
 			// Records that are already removed do not count as kept, and do not
 			// end the current run.
 			s.seq, s.group = next, 0
@@ -55,7 +55,7 @@ func (p *Planner) continueScan(s *scan) bool {
 		// found none, delayed is only the place to continue, so it is called
 		// again when the scan gets there.
 		if delayed < s.seq || delayed == s.seq && !isDelayed {
-			delayed, isDelayed = p.view.NextDueAfter(r.topic, v.part, s.seq, s.last, s.dueAfter)
+			delayed, isDelayed = p.view.Retention().NextDueAfter(r.topic, v.part, s.seq, s.last, s.dueAfter)
 			looks += looksPerVisit
 		}
 

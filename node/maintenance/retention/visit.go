@@ -182,7 +182,7 @@ func (p *Planner) beginVisit(t *topic) {
 	// The timestamps of messages never decrease, but those of dead letters do
 	// if the clock is set back. So once the dead letter at v.kept is removed,
 	// its time says nothing about the later ones.
-	if r.topic.IsTwin() && p.view.NextKept(r.topic, part, v.kept) != v.kept {
+	if r.topic.IsTwin() && p.view.Retention().NextKept(r.topic, part, v.kept) != v.kept {
 		v.keptTime = 0
 	}
 	// Messages expire in sequence order. So a search by age finds nothing new
@@ -203,7 +203,7 @@ func (p *Planner) beginVisit(t *topic) {
 func (p *Planner) passDueTimes(t *topic) {
 	r, v := &p.round, &p.round.visit
 	since := int64(p.host.LogTime()) - int64(t.millis)
-	next, found := p.view.NextDueAfter(r.topic, v.part, v.aged+1, v.high, since)
+	next, found := p.view.Retention().NextDueAfter(r.topic, v.part, v.aged+1, v.high, since)
 	v.aged = next - 1
 	v.aging = !found && v.aged < v.high
 	// If even the partition's last record has expired, all earlier ones have
@@ -222,7 +222,7 @@ func (p *Planner) search(t *topic) {
 	r, v, store := &p.round, &p.round.visit, p.host.Store()
 	// Round up, so that middle is above v.old and the search makes progress.
 	middle := v.high - (v.high-v.old)/2
-	if gap, ok := p.view.GapSet(r.topic, v.part).Find(middle); ok {
+	if gap, ok := p.view.Retention().GapSet(r.topic, v.part).Find(middle); ok {
 		// The records in a gap cannot be read. Probe the first record after the
 		// gap, or search below the gap if it reaches the upper bound.
 		if gap.Last >= v.high {
@@ -329,7 +329,7 @@ func (p *Planner) nextReader(t *topic) bool {
 func (p *Planner) trim(t *topic) {
 	r, v := &p.round, &p.round.visit
 	trimmed := p.view.FirstSeq(r.topic, v.part) - 1
-	due := p.view.DueTo(r.topic, v.part) // later messages are kept for a group that may still be created
+	due := p.view.Retention().DueTo(r.topic, v.part) // later messages are kept for a group that may still be created
 	if t.force {
 		// With retention_force, the size limit also removes messages that are
 		// not due yet.
@@ -347,7 +347,7 @@ func (p *Planner) trim(t *topic) {
 	to := max(trimmed, min(v.old, v.floor))
 	var needless op.Sequence // the records up to here go after the grace period
 	if r.takesSpent() {
-		needless = min(v.floor, p.view.SpentTo(r.topic, v.part))
+		needless = min(v.floor, p.view.Retention().SpentTo(r.topic, v.part))
 	} else if t.settled && v.group != 0 {
 		needless = v.floor
 	}

@@ -98,7 +98,7 @@ func (s *Scheduler) Op(topic machine.TopicView, of *machine.Schedule, c *op.Sche
 	o.Headers = wire.AppendHeader(o.Headers, wire.HeaderScheduleTime, s.calendar.Format(clock.WallMillis(c.Time)))
 	// A job without room for its hooks still runs, because no caller could be
 	// told of the error.
-	o.Headers, _ = s.view.WithHooks(topic.ID, o.Headers, len(o.Value))
+	o.Headers, _ = s.view.Declarations().WithHooks(topic.ID, o.Headers, len(o.Value))
 	o.Partition = op.PartitionID(wire.Partition([]byte(of.Name), topic.Partitions))
 	if len(o.Key) > 0 {
 		o.Flags |= op.FlagKey

@@ -88,7 +88,7 @@ func (s *Scheduler) OnOutcome(res *machine.Result) {
 // Deadline returns the time at which Tick must run next, even if no event
 // occurs.
 func (s *Scheduler) Deadline() clock.Instant {
-	first, ok := s.view.NextTimetable(machine.TimetableView{})
+	first, ok := s.view.Schedules().NextTimetable(machine.TimetableView{})
 	if !ok || s.calendar == nil || !s.node.Accepts() || s.node.Stopping() || s.pending >= pendingMax {
 		return clock.Never
 	}
@@ -126,7 +126,7 @@ func (s *Scheduler) Tick() {
 // first ops are applied. It is then skipped.
 func (s *Scheduler) nextTopic() {
 	r := &s.round
-	t, ok := s.view.NextTimetable(r.timetable)
+	t, ok := s.view.Schedules().NextTimetable(r.timetable)
 	if !ok || t.Next > r.until {
 		*r = round{}
 		return
@@ -141,7 +141,7 @@ func (s *Scheduler) nextSchedule() {
 	r := &s.round
 	// The wall clock may have stepped back since the round began.
 	r.until = min(r.until, uint64(s.node.Wall()))
-	r.last = s.view.NextSchedule(r.timetable.Topic, r.last)
+	r.last = s.view.Schedules().Next(r.timetable.Topic, r.last)
 	if r.last == nil || r.last.Next > r.until {
 		r.inTopic = false
 		return

@@ -49,7 +49,7 @@ func (Finished) Answer(s *State, a *Rows[activity.Finished]) {
 	jobs := s.sessions.Activity().Finished(s.group.ID)
 	for i := range jobs {
 		j := &jobs[i]
-		if sum, ok := s.view.ReportedCost(op.Origin{Group: s.group.ID, Partition: j.Partition, Sequence: j.Sequence}); ok {
+		if sum, ok := s.view.Budgets().ReportedCost(op.Origin{Group: s.group.ID, Partition: j.Partition, Sequence: j.Sequence}); ok {
 			j.ReportedCost = new(sum)
 		}
 	}

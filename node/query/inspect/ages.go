@@ -104,7 +104,7 @@ func (i *Inspector) backlog(g *machine.GroupView, p op.PartitionID, c *machine.C
 	if c.Unsettled == 0 {
 		return machine.Backlog{}
 	}
-	return i.view.Backlog(g.ID, p, i.source.LogTime())
+	return i.view.Delays().Backlog(g.ID, p, i.source.LogTime())
 }
 
 // await records that the age of m is not known yet. A query waits only for the

@@ -81,12 +81,12 @@ func (q CollectStats) Answer(s *State, a *Stats) {
 	slices.SortFunc(a.Rejected, func(x, y CodeCount) int { return cmp.Compare(x.Code, y.Code) })
 	a.Blocked = s.view.Parked()
 	a.Workflows = s.view.WorkflowCounts()
-	a.MessageIDs, _ = s.view.MessageIDs(0)
+	a.MessageIDs, _ = s.view.Duplicates().MessageIDs(0)
 	a.AttributeBytes = s.view.AttributeBytes()
 	a.JobEnds, a.CancelledAhead = s.view.Ends()
-	names := s.view.Names()
+	names := s.view.Names().Counts()
 	a.Names, a.NameBytes = names.Jobs, names.Bytes
-	a.ResultChains = s.view.ResultChains()
+	a.ResultChains = s.view.Results().Chains()
 	a.ErasureAge = s.erasureAge()
 	s.source.Measure(a)
 }
@@ -174,9 +174,9 @@ func (s *State) collectTopics(f statsFilter, a *Stats) {
 			ts.Produced += uint64(v.LastSeq)
 			ts.Bytes += v.Bytes
 			ts.Plain += v.Plain
-			ts.Delayed += s.view.DelayedIn(t.ID, op.PartitionID(p))
+			ts.Delayed += s.view.Delays().DelayedIn(t.ID, op.PartitionID(p))
 			ts.Partitions[p] = PartitionStats{
-				LastSeq: uint64(v.LastSeq), Depth: s.view.Kept(t.ID, op.PartitionID(p)),
+				LastSeq: uint64(v.LastSeq), Depth: s.view.Retention().Kept(t.ID, op.PartitionID(p)),
 				Purged: v.Purged, Redriven: v.Redriven, Damaged: damageOf(damage, p) != nil,
 			}
 		}
@@ -186,7 +186,7 @@ func (s *State) collectTopics(f statsFilter, a *Stats) {
 		ts.StepBytes = uint64(s.source.StoredBytes(t.ID, op.StepsPartition))
 		ts.Schedules = s.scheduleStats(t.ID, queue.ID)
 		if isQueue {
-			ts.Named = s.view.NamesOf(queue.ID).Jobs
+			ts.Named = s.view.Names().CountsOf(queue.ID).Jobs
 		}
 		ts.DeadLetterTopic = t.DeadLetterTopic
 		ts.JobTag = s.sessions.JobTag(t.ID)
@@ -301,7 +301,7 @@ func (i *Inspector) addPartition(gs *GroupStats, g *machine.GroupView, p op.Part
 		gs.OldestMillis = max(gs.OldestMillis, age)
 		gs.HasOldest = true
 	}
-	if overdue, hasDelays := i.view.Overdue(g.ID, p, i.source.LogTime()); hasDelays {
+	if overdue, hasDelays := i.view.Delays().Overdue(g.ID, p, i.source.LogTime()); hasDelays {
 		age, known = i.dueAge(unsettled.key, overdue, w)
 	}
 	if known {

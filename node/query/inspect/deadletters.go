@@ -151,7 +151,7 @@ func (q ListDeadLetters) Answer(s *State, a *LetterPage) {
 	for p := range t.Partitions {
 		part := op.PartitionID(p)
 		last := s.view.LastSeq(t.ID, part)
-		next, gaps := s.view.NextKept(t.ID, part, s.firstDeadLetter(&q, t.ID, queue.ID, p)), s.view.GapSet(t.ID, part)
+		next, gaps := s.view.Retention().NextKept(t.ID, part, s.firstDeadLetter(&q, t.ID, queue.ID, p)), s.view.Retention().GapSet(t.ID, part)
 		for ; next <= last && len(a.DeadLetters) < limit && valueBytes < pageBytesMax && visited < deadLettersVisitedMax && !s.isFull; next = gaps.Skip(next + 1) {
 			visited++
 			state := s.deadLetterState(t.ID, queue.ID, part, next)

@@ -39,7 +39,7 @@ func receiptOf(r *op.Receipt) api.ErasureReceipt {
 
 // Receipts returns the receipts of all erasures in a state, the oldest first.
 func Receipts(v machine.View) (all []api.ErasureReceipt) {
-	for e, ok := v.NextErasure(0); ok; e, ok = v.NextErasure(e.Number) {
+	for e, ok := v.Erasures().Next(0); ok; e, ok = v.Erasures().Next(e.Number) {
 		all = append(all, numberedReceipt(&e))
 	}
 	return all
@@ -172,7 +172,7 @@ func (i *Inspector) AdmitErasure(c *query.Call, a api.ErasureReceipt, refuse fun
 // would reject o now, or else "".
 func (i *Inspector) SpareMerged(o *op.Op, acceptsLoss bool) string {
 	o.Erasure.SparesMerged = !acceptsLoss && i.view.Settings().Version >= feature.MergedJobs
-	topic, job, isMerged := i.view.MergedJob(o)
+	topic, job, isMerged := i.view.Duplicates().MergedJob(o)
 	if !isMerged {
 		return ""
 	}
@@ -200,7 +200,7 @@ func (i *Inspector) Erasure(e *machine.Erasure) api.Erasure {
 
 // erasureAge returns the age of the oldest erasure that is not complete, or 0.
 func (i *Inspector) erasureAge() clock.Duration {
-	for e, ok := i.view.NextErasure(0); ok; e, ok = i.view.NextErasure(e.Number) {
+	for e, ok := i.view.Erasures().Next(0); ok; e, ok = i.view.Erasures().Next(e.Number) {
 		if e.State != machine.ErasureComplete {
 			return clock.Duration(max(0, int64(i.source.Now().Wall)-int64(e.Begun))) * clock.Millisecond
 		}
@@ -231,13 +231,13 @@ func (q Erasures) Answer(s *State, a *api.ErasureList) {
 		if len(id) != 16 {
 			return
 		}
-		if e, ok := s.view.ErasureByID([16]byte(id)); ok && mayErase(s.Call, e.Topics) {
+		if e, ok := s.view.Erasures().ByID([16]byte(id)); ok && mayErase(s.Call, e.Topics) {
 			a.Erasures = append(a.Erasures, s.Erasure(&e))
 		}
 		return
 	}
 	after := progressOf[uint32](s)
-	for e, ok := s.view.NextErasure(*after); ok && !s.yield(); e, ok = s.view.NextErasure(e.Number) {
+	for e, ok := s.view.Erasures().Next(*after); ok && !s.yield(); e, ok = s.view.Erasures().Next(e.Number) {
 		if *after = e.Number; !mayErase(s.Call, e.Topics) {
 			continue
 		}

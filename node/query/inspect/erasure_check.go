@@ -43,7 +43,7 @@ func (q CheckErasure) Answer(s *State, needsDryRun *bool) {
 	}
 	// Only a dry run finds what the caller must decide about. At the limit on
 	// holes, only an erasure that removes no record may begin.
-	if *needsDryRun = q.Receipt.Job != "" || len(c.undecidedTags) > 0 || s.view.Holes() >= machine.HolesMax; *needsDryRun {
+	if *needsDryRun = q.Receipt.Job != "" || len(c.undecidedTags) > 0 || s.view.Erasures().Holes() >= machine.HolesMax; *needsDryRun {
 		return
 	}
 	for t, ok := s.view.NextTopic(c.topic); ok; t, ok = s.view.NextTopic(c.topic) {
@@ -63,7 +63,7 @@ func (c *erasureCheck) step(s *State, t *machine.TopicView) bool {
 	s.view.Work().Visit(1)
 	if c.part > op.HistoryPartition {
 		if key := c.begin.Erasure.Receipt.Key; c.tags[key.In(s.view.TopicDigest(t.ID))] {
-			c.rules[machine.ErasedSchedules] += uint64(len(s.view.SchedulesOfKey(t.ID, key)))
+			c.rules[machine.ErasedSchedules] += uint64(len(s.view.Erasures().SchedulesOfKey(t.ID, key)))
 		}
 		c.topic, c.part = t.ID, 0
 		return true
@@ -82,7 +82,7 @@ func (c *erasureCheck) step(s *State, t *machine.TopicView) bool {
 		return true
 	}
 	// A slow disk shortens the sample. A dry run would be slower still.
-	if c.part != op.StepsPartition && s.view.IsKept(t.ID, c.part, seq) && !s.isOverdue() {
+	if c.part != op.StepsPartition && s.view.Erasures().IsKept(t.ID, c.part, seq) && !s.isOverdue() {
 		rec, found := s.source.Record(t.ID, c.part, seq)
 		if found == session.LookupPending {
 			s.awaitRead()
@@ -103,7 +103,7 @@ func refusalOf(v machine.View, counts machine.ErasureCounts) string {
 	switch records := c.Messages + c.DeadLetters + c.Results + c.HistoryEvents; {
 	case records > machine.HolesMax:
 		return fmt.Sprintf("an erasure can remove at most %d records: erase in fewer topics at a time", machine.HolesMax)
-	case records > 0 && v.Holes() >= machine.HolesMax:
+	case records > 0 && v.Erasures().Holes() >= machine.HolesMax:
 		return fmt.Sprintf("the topics have %d holes, which is the limit for a new erasure: wait until retention has removed older records", machine.HolesMax)
 	case c.Schedules > erasedSchedulesMax:
 		return fmt.Sprintf("an erasure can delete at most %d schedules: delete some first, or erase in fewer topics at a time", erasedSchedulesMax)
@@ -114,7 +114,7 @@ func refusalOf(v machine.View, counts machine.ErasureCounts) string {
 // HasRoomForErasure reports whether another erasure may begin now. Otherwise it
 // calls refuse with a code that clients retry.
 func (i *Inspector) HasRoomForErasure(refuse func(wire.Code, string)) bool {
-	if i.view.Removing() < machine.RemovingMax {
+	if i.view.Erasures().Removing() < machine.RemovingMax {
 		return true
 	}
 	refuse(wire.CodeBackpressure, fmt.Sprintf("%d erasures are still removing: try again when some have got further", machine.RemovingMax))

@@ -20,7 +20,7 @@ type Matcher struct {
 	View machine.View
 	// JobTag may be nil if Doomed knows no marks.
 	JobTag func(op.TopicID) wire.JobTag
-	// Doomed has the meaning of machine.View.Doomed.
+	// Doomed has the meaning of machine.ErasureView.Doomed.
 	Doomed func(op.TopicID, op.PartitionID, op.Sequence, ...op.OwnerTag) uint32
 }
 

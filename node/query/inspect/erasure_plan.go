@@ -195,7 +195,7 @@ func (d *dryRun) sparesCaller(s *State, q *PlanErasure) bool {
 	return true
 }
 
-// doomed stands in for machine.View.Doomed. The erasure has the number 1. It
+// doomed stands in for machine.ErasureView.Doomed. The erasure has the number 1. It
 // also notes the topics that have undecided messages.
 func (d *dryRun) doomed(topic op.TopicID, p op.PartitionID, seq op.Sequence, tags ...op.OwnerTag) uint32 {
 	if d.marks.has[plannedMark{topic, p, seq}] || slices.ContainsFunc(tags, func(tag op.OwnerTag) bool { return d.tags[tag] }) {
@@ -266,7 +266,7 @@ func (d *dryRun) step(s *State) bool {
 		d.followed++
 		for _, id := range s.view.Readers(mark.topic) {
 			s.view.Work().Visit(1)
-			s.view.CopiesOf(op.Origin{Group: id, Partition: mark.part, Sequence: mark.seq}, d.marks.add)
+			s.view.Erasures().CopiesOf(op.Origin{Group: id, Partition: mark.part, Sequence: mark.seq}, d.marks.add)
 		}
 		return true
 	}
@@ -286,7 +286,7 @@ func (d *dryRun) step(s *State) bool {
 
 func (d *dryRun) stepInTopic(s *State, t *machine.TopicView) bool {
 	// Nothing but its tags or a mark makes the record of a log match.
-	isLog := !t.ID.IsTwin() && !s.view.HasSharedReader(t.ID) && s.view.Kept(t.ID, op.HistoryPartition)+s.view.Kept(t.ID, op.ResultsPartition) == 0
+	isLog := !t.ID.IsTwin() && !s.view.HasSharedReader(t.ID) && s.view.Retention().Kept(t.ID, op.HistoryPartition)+s.view.Retention().Kept(t.ID, op.ResultsPartition) == 0
 	if isJob := d.begin.Topic != 0; d.part == 0 && d.row == 0 && d.seq == 0 {
 		if !d.marks.topics[t.ID] && (isLog && (isJob || d.passes > 0) || isJob && d.isQuick) {
 			d.topic = t.ID
@@ -304,7 +304,7 @@ func (d *dryRun) stepInTopic(s *State, t *machine.TopicView) bool {
 	if d.seq == 0 {
 		job = s.view.Workflows().NextWorkflow(job)
 	}
-	switch seq := s.view.NextKept(t.ID, d.part, d.seq+1); {
+	switch seq := s.view.Retention().NextKept(t.ID, d.part, d.seq+1); {
 	case d.seq == 0 && job.Sequence != 0:
 		if d.row = job.Sequence; d.isDoomed(s, job) {
 			d.markByTag(t.ID, d.part, d.row)
@@ -337,11 +337,11 @@ func (d *dryRun) stepInTopic(s *State, t *machine.TopicView) bool {
 		d.topic, d.part, d.row, d.seq = t.ID, 0, 0, 0
 		d.previews += d.countPreviews(s, t.ID)
 		if key := d.begin.Erasure.Receipt.Key; d.passes == 0 && d.tags[key.In(s.view.TopicDigest(t.ID))] {
-			names := s.view.SchedulesOfKey(t.ID, key)
+			names := s.view.Erasures().SchedulesOfKey(t.ID, key)
 			d.schedules = append(d.schedules, names...)
 			d.count(t.ID, machine.ErasedSchedules, len(names))
 			for _, id := range s.view.Readers(t.ID) {
-				d.count(t.ID, machine.ErasedLimits, min(1, len(s.view.LimitedKeyOf(id, key))))
+				d.count(t.ID, machine.ErasedLimits, min(1, len(s.view.Erasures().LimitedKeyOf(id, key))))
 			}
 		}
 	}

@@ -159,7 +159,7 @@ func (i *Inspector) explain(t machine.TopicView, g machine.GroupView, p uint16) 
 		Cursor: c, Owner: o, Session: i.sessions.Explain(g.ID, part), Damage: damageOf(i.source.Damage(t.ID), p),
 		Shared: g.Shared, Counts: i.counts(&g, part, &c), Receives: i.receives(&g),
 	}
-	x.Backlog = i.view.Backlog(g.ID, part, i.source.LogTime())
+	x.Backlog = i.view.Delays().Backlog(g.ID, part, i.source.LogTime())
 	if g.ByKey {
 		// The state machine stores a blocked job as a delayed job that is never
 		// due. Do not report it as delayed.

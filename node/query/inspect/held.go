@@ -40,7 +40,7 @@ func (i *Inspector) heldBy(g *machine.GroupView, ready uint64) Hold {
 		return ""
 	}
 	now := i.source.LogTime()
-	limits := i.view.Limits(g.ID, now)
+	limits := i.view.Budgets().Limits(g.ID, now)
 	switch {
 	case limits.Paused:
 		return HoldPaused
@@ -73,7 +73,7 @@ func (i *Inspector) heldBy(g *machine.GroupView, ready uint64) Hold {
 func (i *Inspector) isLimited(g *machine.GroupView) bool {
 	limits := [...]op.Setting{op.SettingMaxRunning, op.SettingMaxStarted, op.SettingMaxRate, op.SettingMaxRunningPerKey, op.SettingMaxRatePerKey}
 	isSet := func(s op.Setting) bool { return i.valueFor(g, s) > 0 }
-	return g.Shared && (slices.ContainsFunc(limits[:], isSet) || i.view.NextLimitedKey(g.ID, "") != "")
+	return g.Shared && (slices.ContainsFunc(limits[:], isSet) || i.view.Budgets().NextLimitedKey(g.ID, "") != "")
 }
 
 // hasStartable reports whether the dispatcher could start a job of g if a
@@ -109,22 +109,22 @@ func (s *sharedStall) whyHeld(hold Hold) string {
 	case holdStartedLimit:
 		return why + s.whyNoneStarts()
 	case HoldRateLimit:
-		limits, bucket := s.view.Limits(s.group.ID, now), s.view.GroupLimit(s.group.ID, now)
+		limits, bucket := s.view.Budgets().Limits(s.group.ID, now), s.view.Budgets().GroupLimit(s.group.ID, now)
 		return why + s.limits(op.SettingMaxRate) + " allows the next start in " + seconds(s.until(limits.RateUntil)) + costNote(bucket, limits.NextCost)
 	default:
 		s.findKey(s.counts.OldestReady)
-		return why + "every key with ready jobs has reached " + s.keyLimits(s.view.KeyLimit(s.group.ID, s.x.Key, now))
+		return why + "every key with ready jobs has reached " + s.keyLimits(s.view.Budgets().KeyLimit(s.group.ID, s.x.Key, now))
 	}
 }
 
 // hasPausedKey reports whether the key of the job seq is paused. If so, it
 // leaves that key in x.Key.
 func (s *sharedStall) hasPausedKey(seq op.Sequence) bool {
-	if s.view.NextLimitedKey(s.group.ID, "") == "" {
+	if s.view.Budgets().NextLimitedKey(s.group.ID, "") == "" {
 		return false
 	}
 	s.findKey(seq)
-	if s.view.KeyLimit(s.group.ID, s.x.Key, s.source.LogTime()).Paused {
+	if s.view.Budgets().KeyLimit(s.group.ID, s.x.Key, s.source.LogTime()).Paused {
 		return true
 	}
 	s.x.Key = ""

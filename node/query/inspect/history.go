@@ -19,7 +19,7 @@ func (s *State) history() history.Span {
 	if !wire.IsDefaultGroup(s.group.Name) {
 		return history.Span{First: 1}
 	}
-	return s.view.History(s.group.Topic)
+	return s.view.History().Span(s.group.Topic)
 }
 
 // readEvent is readRecord for the history. A damaged record is empty.
@@ -67,7 +67,7 @@ func (q SeekHistory) Answer(s *State, at *HistoryPlace) {
 			middle = at.Last
 		}
 		s.view.Work().Visit(1)
-		kept := s.view.NextKept(s.group.Topic, op.HistoryPartition, middle) // stands in for an erased record
+		kept := s.view.Retention().NextKept(s.group.Topic, op.HistoryPartition, middle) // stands in for an erased record
 		if kept >= min(w.high, at.Last+1) {
 			w.high = middle
 			continue
@@ -142,7 +142,7 @@ func (q ReadHistory) Answer(s *State, a *HistoryPage) {
 	a.Applied, _, _ = s.view.Applied()
 	for end := min(q.End, span.Last+1); a.Next() < end && len(a.Bytes) < historyPageBytes && !s.yield(); {
 		until := min(end, a.Next()+eventsPerStep)
-		if hole, ok := s.view.GapSet(s.group.Topic, op.HistoryPartition).From(a.Next()); ok && hole.First <= a.Next() {
+		if hole, ok := s.view.Retention().GapSet(s.group.Topic, op.HistoryPartition).From(a.Next()); ok && hole.First <= a.Next() {
 			for a.Next() < min(until, hole.Last+1) {
 				a.Events = append(a.Events, StoredEvent{IsErased: true})
 			}

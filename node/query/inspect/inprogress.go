@@ -21,7 +21,7 @@ func (s *sharedStall) inProgress() *api.InProgress {
 		return nil
 	}
 	id, now, replays := s.group.ID, s.source.LogTime(), s.view.Workflows()
-	limits := s.view.Limits(id, now)
+	limits := s.view.Budgets().Limits(id, now)
 	all := &api.InProgress{Limit: int(limit), Count: limits.InProgress, Exempt: limits.Exempt}
 
 	seen := 0
@@ -64,7 +64,7 @@ func sizeInProgress(p *api.InProgress) int {
 // whyNoneStarts returns a sentence that says that max_started is reached, and
 // when a job stops counting towards it.
 func (s *sharedStall) whyNoneStarts() string {
-	count := s.view.Limits(s.group.ID, s.source.LogTime()).InProgress
+	count := s.view.Budgets().Limits(s.group.ID, s.source.LogTime()).InProgress
 	why := s.limits(op.SettingMaxStarted) + " is reached, with " + counted(uint64(count), "job") + " in progress"
 	if held := s.view.Workflows().HeldJobs(s.group.ID); held > 0 {
 		return why + "; a held workflow counts too, until you fix its code or cancel it"
@@ -89,7 +89,7 @@ func (i *Inspector) exemptWarning(topic op.TopicID, group op.GroupID) string {
 		g, _ := i.view.DefaultGroup(t.Name)
 		group = g.ID
 	}
-	if i.view.Limits(group, i.source.LogTime()).Exempt == 0 {
+	if i.view.Budgets().Limits(group, i.source.LogTime()).Exempt == 0 {
 		return ""
 	}
 	return "max_started does not count some older workflows, because they have children in a queue with max_started; " +

@@ -30,11 +30,11 @@ type historyLookup struct {
 // has to wait for a disk read, or for the next turn.
 func (s *State) findHistory(w *jobLookup, j *JobInfo) bool {
 	g := &s.group
-	span, job := s.view.History(g.Topic), g.Origin(j.ID)
+	span, job := s.view.History().Span(g.Topic), g.Origin(j.ID)
 	if !span.IsOn || !wire.IsDefaultGroup(g.Name) {
 		return true
 	}
-	entry := s.view.HistoryEntry(g.Topic, job.Partition, job.Sequence)
+	entry := s.view.History().Entry(g.Topic, job.Partition, job.Sequence)
 	// Start over if the job or one of its runs has ended meanwhile, because the
 	// events must agree with the state in the answer.
 	if w.history == nil || w.history.began.HasEnded != entry.HasEnded || w.history.began.Trail != entry.Trail {
@@ -42,7 +42,7 @@ func (s *State) findHistory(w *jobLookup, j *JobInfo) bool {
 	}
 	l := w.history
 	for at := l.Next(span.First); at != 0; at = l.Next(span.First) {
-		if older := s.view.Bridge(g.Topic, op.HistoryPartition, at); older != at {
+		if older := s.view.Erasures().Bridge(g.Topic, op.HistoryPartition, at); older != at {
 			l.Skip(older)
 			continue
 		}
@@ -68,7 +68,7 @@ func (s *State) findHistory(w *jobLookup, j *JobInfo) bool {
 
 	l.Running = s.presentRun(job, entry.Running)
 	j.History, j.historyBytes = &l.Lookup, l.bytes+2*history.ContentMax+wire.MaxJobLog
-	if end := l.End; end != nil && end.End.HasResult && !j.HasResult && s.view.KeepsSteps(g.ID) {
+	if end := l.End; end != nil && end.End.HasResult && !j.HasResult && s.view.History().KeepsSteps(g.ID) {
 		j.HasResult, j.Result = true, end.Result
 	}
 	if l.End != nil && l.End.End.IsResultDropped {
@@ -134,7 +134,7 @@ func (i *Inspector) passes(f *jobfilter.Filter, g *JobGroup, j *JobInfo) bool {
 	e.Job = history.Job{Key: j.Record.Key, Name: []byte(j.Name), Value: j.Record.Value}
 	e.Run = history.Run{Worker: []byte(j.Worker), Error: j.Error}
 	if j.State == wire.JobRunning && wire.IsDefaultGroup(g.Name) {
-		if run := i.view.HistoryEntry(g.Topic, job.Partition, job.Sequence).Running; run != nil {
+		if run := i.view.History().Entry(g.Topic, job.Partition, job.Sequence).Running; run != nil {
 			e.Run.Worker, e.Run.Version = run.Run.Worker, run.Run.Version
 		}
 	}

@@ -21,9 +21,9 @@ type LookUpName struct {
 // no records.
 func (q LookUpName) Answer(s *State, a *[]JobInfo) {
 	g := &s.group
-	jobs := s.view.JobsNamed(g.ID, q.Name)
-	retried := s.view.JobsRetried(g.ID, q.Name, retriedMax)
-	if q.ForSignal && s.view.FollowsCancel(g.ID, jobs.Unstarted) { // the earlier jobs are being cancelled, so signal only the new one
+	jobs := s.view.Names().JobsNamed(g.ID, q.Name)
+	retried := s.view.Names().JobsRetried(g.ID, q.Name, retriedMax)
+	if q.ForSignal && s.view.Names().FollowsCancel(g.ID, jobs.Unstarted) { // the earlier jobs are being cancelled, so signal only the new one
 		jobs.Started, retried = machine.JobPlace{}, nil
 	}
 	for _, at := range append([]machine.JobPlace{jobs.Unstarted, jobs.Started}, retried...) {
@@ -60,8 +60,8 @@ func (q LookUpName) answerFormerName(s *State, a *[]JobInfo) {
 // predecessor returns the job that blocks the job seq because it has the same
 // name.
 func (s *sharedStall) predecessor(seq op.Sequence, name string) machine.JobPlace {
-	jobs := s.view.JobsNamed(s.group.ID, name)
-	retried := s.view.JobsRetried(s.group.ID, name, 1)
+	jobs := s.view.Names().JobsNamed(s.group.ID, name)
+	retried := s.view.Names().JobsRetried(s.group.ID, name, 1)
 	switch {
 	case jobs.Started.Sequence != 0:
 		return jobs.Started
@@ -74,10 +74,10 @@ func (s *sharedStall) predecessor(seq op.Sequence, name string) machine.JobPlace
 // behindName explains why the job seq is blocked by another job with the same
 // name.
 func (s *sharedStall) behindName(seq op.Sequence) (Hold, string) {
-	name := s.view.JobName(s.group.ID, s.part, seq)
+	name := s.view.Names().Of(s.group.ID, s.part, seq)
 	before := s.predecessor(seq, name)
 	s.x.BlockedBy = 0
-	if before == (machine.JobPlace{Partition: s.part, Sequence: seq}) && s.view.FollowsCancel(s.group.ID, before) {
+	if before == (machine.JobPlace{Partition: s.part, Sequence: seq}) && s.view.Names().FollowsCancel(s.group.ID, before) {
 		return HoldBlocked, s.message(seq) + " cannot start before the on_cancel hook of a cancelled job with the same name has ended"
 	}
 	if before.Partition == s.part {

@@ -20,8 +20,8 @@ type jobLookup struct {
 func (l *jobLookup) begin(s *State, q *LookUpJob) {
 	l.job, l.next = s.Job(&s.group, q.ID), 0
 	if job := s.group.Origin(q.ID); q.Result && l.job.State == wire.JobDone {
-		l.next = s.view.NewestResult(job.Group, job.Partition, job.Sequence)
-		l.job.HadResult = s.view.HadResult(job.Group, job.Partition, job.Sequence)
+		l.next = s.view.Results().Newest(job.Group, job.Partition, job.Sequence)
+		l.job.HadResult = s.view.Results().Had(job.Group, job.Partition, job.Sequence)
 	}
 }
 
@@ -32,7 +32,7 @@ func (l *jobLookup) begin(s *State, q *LookUpJob) {
 func (i *Inspector) findResult(g *JobGroup, l *jobLookup) session.Lookup {
 	j := &l.job
 	for {
-		if l.next = i.view.Bridge(g.Topic, op.ResultsPartition, l.next); l.next < i.view.FirstSeq(g.Topic, op.ResultsPartition) {
+		if l.next = i.view.Erasures().Bridge(g.Topic, op.ResultsPartition, l.next); l.next < i.view.FirstSeq(g.Topic, op.ResultsPartition) {
 			return session.LookupHit
 		}
 		i.view.Work().Visit(1)
@@ -51,7 +51,7 @@ func (i *Inspector) findResult(g *JobGroup, l *jobLookup) session.Lookup {
 		l.next, l.publisher, j.HadResult = 0, key.Publisher, true
 		// Check the expiry here, because retention runs with a delay, and
 		// follows the group that keeps results longest.
-		if rec.Timestamp+uint64(i.view.KeepFinished(g.ID)) > uint64(i.source.Now().Wall) {
+		if rec.Timestamp+uint64(i.view.Results().KeepFinished(g.ID)) > uint64(i.source.Now().Wall) {
 			j.HasResult, j.Result, j.EndedAt = true, copyOf(rec.Value), clock.WallMillis(rec.Timestamp)
 		}
 	}

@@ -181,7 +181,7 @@ func (i *Inspector) Job(g *JobGroup, id wire.JobID) JobInfo {
 	j := JobInfo{ID: id, JobView: view}
 	j.SuccessorID = i.view.JobID(g.Tag, g.Topic, part, view.Successor)
 	j.replacementTag = i.view.JobID(g.Tag, g.Topic, view.ReplacedBy.Partition, view.ReplacedBy.Sequence).Tag
-	if name := i.view.JobName(g.ID, part, seq); !wire.IsScheduleJobName(name) {
+	if name := i.view.Names().Of(g.ID, part, seq); !wire.IsScheduleJobName(name) {
 		j.Name = name
 	}
 	if text := i.view.NackText(g.ID, part, seq); len(text) > 0 {
@@ -210,7 +210,7 @@ func (i *Inspector) Job(g *JobGroup, id wire.JobID) JobInfo {
 	j.LetterTopic = letters.Name
 	i.addWorkflow(g, &j)
 	i.addBudget(g, &j, 0)
-	if sum, ok := i.view.ReportedCost(g.Origin(id)); ok {
+	if sum, ok := i.view.Budgets().ReportedCost(g.Origin(id)); ok {
 		j.ReportedCost = new(sum)
 	}
 	j.Restarts = i.view.Workflows().Notes(g.Origin(id)).Restarts
@@ -224,7 +224,7 @@ func (i *Inspector) Job(g *JobGroup, id wire.JobID) JobInfo {
 // paused key. price is 0 if the job's cost is not known.
 func (i *Inspector) addBudget(g *JobGroup, j *JobInfo, price joboption.Price) {
 	if j.State == wire.JobReady {
-		j.Budget = i.view.BudgetWait(g.Origin(j.ID), uint32(price), i.source.LogTime(), uint64(i.source.Now().Wall))
+		j.Budget = i.view.Budgets().Wait(g.Origin(j.ID), uint32(price), i.source.LogTime(), uint64(i.source.Now().Wall))
 	}
 }
 
@@ -378,7 +378,7 @@ func (i *Inspector) readPublished(g *JobGroup, j *JobInfo) session.Lookup {
 		return session.LookupPending
 	}
 	topic, part, seq := g.recordOf(j)
-	if j.Letter.Sequence == 0 && i.view.NextKept(topic, part, seq) != seq {
+	if j.Letter.Sequence == 0 && i.view.Retention().NextKept(topic, part, seq) != seq {
 		return session.LookupHit
 	}
 	rec, found := i.source.Record(topic, part, seq)

@@ -11,9 +11,9 @@ type Limit struct {
 // Answer returns the limits of the key or the group as of now.
 func (q Limit) Answer(s *State, a *machine.LimitView) {
 	if q.Key == "" {
-		*a = s.view.GroupLimit(s.group.ID, s.now)
+		*a = s.view.Budgets().GroupLimit(s.group.ID, s.now)
 	} else {
-		*a = s.view.KeyLimit(s.group.ID, q.Key, s.now)
+		*a = s.view.Budgets().KeyLimit(s.group.ID, q.Key, s.now)
 	}
 }
 
@@ -35,16 +35,16 @@ type Limits struct {
 type LimitPage struct {
 	Items   []machine.LimitView
 	More    bool
-	Unnamed int // keys that are not listed because this node knows only their hashes; see machine.View.UsedKeys
+	Unnamed int // keys that are not listed because this node knows only their hashes; see machine.BudgetView.UsedKeys
 }
 
 // Answer returns the limits of up to Max keys that follow the key After.
 func (q Limits) Answer(s *State, page *LimitPage) {
-	key := s.view.NextLimitedKey(s.group.ID, q.After)
+	key := s.view.Budgets().NextLimitedKey(s.group.ID, q.After)
 	for key != "" && len(page.Items) < q.Max && s.reserve(limitSize+len(key)) {
 		s.view.Work().Visit(1)
-		page.Items = append(page.Items, s.view.KeyLimit(s.group.ID, key, s.now))
-		key = s.view.NextLimitedKey(s.group.ID, key)
+		page.Items = append(page.Items, s.view.Budgets().KeyLimit(s.group.ID, key, s.now))
+		key = s.view.Budgets().NextLimitedKey(s.group.ID, key)
 	}
 	page.More = key != ""
 }
@@ -59,11 +59,11 @@ type Balances struct {
 // longest to refill first.
 func (q Balances) Answer(s *State, page *LimitPage) {
 	var keys []string
-	keys, page.Unnamed = s.view.UsedKeys(s.group.ID, q.Max, s.now)
+	keys, page.Unnamed = s.view.Budgets().UsedKeys(s.group.ID, q.Max, s.now)
 	for _, key := range keys {
 		if !s.require(limitSize + len(key)) {
 			break
 		}
-		page.Items = append(page.Items, s.view.KeyLimit(s.group.ID, key, s.now))
+		page.Items = append(page.Items, s.view.Budgets().KeyLimit(s.group.ID, key, s.now))
 	}
 }

@@ -58,12 +58,12 @@ func (i *Inspector) messageState(g *machine.GroupView, part op.PartitionID, seq 
 	}
 
 	switch {
-	case i.view.Settled(g.ID, part, seq), i.view.GapSet(g.Topic, part).Has(seq):
+	case i.view.Settled(g.ID, part, seq), i.view.Retention().GapSet(g.Topic, part).Has(seq):
 		m.State = "settled"
 	case g.Shared && i.view.Blocked(g.ID, part, seq):
 		m.State = "blocked"
 	case !delivered:
-		if n, due := i.view.NotDue(g.Topic, part, seq, now, 1); n > 0 {
+		if n, due := i.view.Delays().NotDue(g.Topic, part, seq, now, 1); n > 0 {
 			m.State = "delayed"
 			m.Deadline = api.FormatMillis(uint64(i.wallAt(due)))
 		}

@@ -187,10 +187,10 @@ func (l *quoteLookup) readableQueueOf(id wire.JobID) (JobGroup, bool) {
 
 // lastError returns the error of a job's last run in the history, or nil.
 func (l *quoteLookup) lastError(topic op.TopicID, job op.Origin) []byte {
-	span := l.view.History(topic)
-	events := history.Lookup{Entry: l.view.HistoryEntry(topic, job.Partition, job.Sequence)}
+	span := l.view.History().Span(topic)
+	events := history.Lookup{Entry: l.view.History().Entry(topic, job.Partition, job.Sequence)}
 	for at := events.Next(span.First); span.IsOn && at != 0 && l.reads < quoteReadsMax; at = events.Next(span.First) {
-		if older := l.view.Bridge(topic, op.HistoryPartition, at); older != at {
+		if older := l.view.Erasures().Bridge(topic, op.HistoryPartition, at); older != at {
 			events.Skip(older)
 		} else if !events.Take(l.read(topic, op.HistoryPartition, at)) {
 			return nil

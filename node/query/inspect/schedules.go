@@ -54,7 +54,7 @@ func QueueOfSchedules(v machine.View, name string, refuse func(wire.Code, string
 		refuse(wire.CodeUnknownTopic, TextNoTopic)
 		return t, false
 	}
-	if _, isQueue := v.DefaultGroup(name); !isQueue && len(v.Schedules(t.ID, "")) == 0 {
+	if _, isQueue := v.DefaultGroup(name); !isQueue && len(v.Schedules().Of(t.ID, "")) == 0 {
 		refuse(wire.CodeUnknownGroup, "schedules belong to a queue, and "+limits.TextNoQueue(len(v.Readers(t.ID))))
 		return t, false
 	}
@@ -71,7 +71,7 @@ func (q DescribeSchedule) Answer(s *State, a *ScheduleAnswer) {
 	if !ok {
 		return
 	}
-	*a = s.Schedule(t.ID, s.view.Schedule(t.ID, q.Name))
+	*a = s.Schedule(t.ID, s.view.Schedules().ByName(t.ID, q.Name))
 	if len(a.Items) == 0 {
 		s.Refuse(wire.CodeUnknownSchedule, machine.TextNoSchedule)
 	}
@@ -92,7 +92,7 @@ func (q ListSchedules) Answer(s *State, a *ScheduleAnswer) {
 		return
 	}
 	*a = s.Schedule(t.ID, nil)
-	for _, x := range s.view.Schedules(t.ID, q.After) {
+	for _, x := range s.view.Schedules().Of(t.ID, q.After) {
 		size := scheduleSize + len(x.Cron) + len(x.Key) + len(x.Headers) + len(x.Value)
 		a.More = len(a.Items) >= min(q.Max, SchedulesMax) || s.Reply.Bytes >= pageBytesMax || !s.reserve(size)
 		if a.More {
@@ -144,8 +144,8 @@ func (i *Inspector) blockerOf(group op.GroupID, s *machine.Schedule) (_ blocker,
 	if s.Next == 0 || s.AllowOverlap || last.Sequence == 0 || i.view.Settled(group, last.Partition, last.Sequence) {
 		return blocker{}, false
 	}
-	job, isLiving := i.view.LivingJob(group, []byte(name))
-	if !isLiving || i.view.JobsNamed(group, name).Unstarted.Sequence == 0 {
+	job, isLiving := i.view.Names().LivingJob(group, []byte(name))
+	if !isLiving || i.view.Names().JobsNamed(group, name).Unstarted.Sequence == 0 {
 		return blocker{}, false
 	}
 	if job.Partition == last.Partition && job.Sequence == last.Sequence && s.Passed <= last.Time {
@@ -175,17 +175,17 @@ type ScheduleStats struct {
 // scheduleStats returns nil for a topic that has never had a schedule. queue is
 // the topic's default group, or 0.
 func (i *Inspector) scheduleStats(topic op.TopicID, queue op.GroupID) *ScheduleStats {
-	t, ok := i.view.Timetable(topic)
+	t, ok := i.view.Schedules().Timetable(topic)
 	if !ok {
 		return nil
 	}
 	now := uint64(i.source.Now().Wall)
 	stats := &ScheduleStats{Count: t.Schedules, ScheduleCounts: t.Counts, OverdueMillis: now - min(now, t.Next)}
-	if queue == 0 || i.view.NamesOf(queue).Jobs == 0 {
+	if queue == 0 || i.view.Names().CountsOf(queue).Jobs == 0 {
 		return stats
 	}
 	i.view.Work().Visit(t.Schedules / 8)
-	for _, s := range i.view.Schedules(topic, "") {
+	for _, s := range i.view.Schedules().Of(topic, "") {
 		if b, _ := i.blockerOf(queue, s); b.state == wire.JobSuspended || b.state == wire.JobHeld {
 			stats.BlockedMillis = max(stats.BlockedMillis, now-min(now, b.since))
 		}

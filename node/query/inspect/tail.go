@@ -60,11 +60,11 @@ type Pending struct {
 // pending returns the Pending of a message. queue is its topic's default group,
 // or 0.
 func (i *Inspector) pending(t op.TopicID, queue op.GroupID, p op.PartitionID, seq op.Sequence) (x Pending) {
-	if n, due := i.view.NotDue(t, p, seq, i.source.LogTime(), 1); n > 0 {
+	if n, due := i.view.Delays().NotDue(t, p, seq, i.source.LogTime(), 1); n > 0 {
 		x.Due = i.wallAt(due)
 	}
 	if queue != 0 {
-		if name := i.view.JobName(queue, p, seq); !wire.IsScheduleJobName(name) {
+		if name := i.view.Names().Of(queue, p, seq); !wire.IsScheduleJobName(name) {
 			x.Name = name
 		}
 	}
@@ -91,7 +91,7 @@ func (q ReadTail) Answer(s *State, a *Tail) {
 		if from := q.From.Of(p); from > 0 {
 			a.Removed += uint64(next - from)
 		}
-		gaps := s.view.GapSet(t.ID, part)
+		gaps := s.view.Retention().GapSet(t.ID, part)
 		for next <= last && len(a.Records) < limit && s.Reply.Bytes < pageBytesMax && !s.isFull {
 			if gap, ok := gaps.Find(next); ok {
 				a.Removed += uint64(gap.Last + 1 - next)

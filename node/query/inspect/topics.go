@@ -58,7 +58,7 @@ type Held struct {
 func (i *Inspector) held(t op.TopicID, p op.PartitionID) Held {
 	seq, id := i.source.Holder(t, p)
 	g, _ := i.view.Group(id)
-	return Held{FirstSeq: i.view.FirstSeq(t, p), Bytes: uint64(i.source.StoredBytes(t, p)), Messages: i.view.Kept(t, p), HeldAt: seq, HeldBy: g.Name}
+	return Held{FirstSeq: i.view.FirstSeq(t, p), Bytes: uint64(i.source.StoredBytes(t, p)), Messages: i.view.Retention().Kept(t, p), HeldAt: seq, HeldBy: g.Name}
 }
 
 // DescribeTopic asks for one topic, with its partitions and settings.
@@ -135,7 +135,7 @@ func (i *Inspector) diskUse(t machine.TopicView) (uses []api.DiskUse) {
 		queue, _ := i.view.DefaultGroup(t.Name)
 		for h := hidden.Find(op.ResultsPartition); h != nil; h = hidden.Find(h.ID + 1) {
 			freedBy := h.FreedBy
-			if h.ID == op.StepsPartition && i.view.KeepsSteps(queue.ID) {
+			if h.ID == op.StepsPartition && i.view.History().KeepsSteps(queue.ID) {
 				freedBy = freeKeptSteps
 			}
 			add(h.Kind, freedBy, t.ID, h.ID, 1)

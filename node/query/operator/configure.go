@@ -98,12 +98,12 @@ func (q Configure) Answer(c *Change, a *Configured) {
 // which an app has declared, and which has never had a message. So a publisher
 // gets its retention even if a subscriber's service has started first.
 func (q Configure) missingSettings(c *Change, t machine.TopicView) (missing op.Overrides) {
-	if len(c.view.AllDeclared(t.ID, "")) == 0 || !c.May(permission.Operate, q.Topic) || !c.isEmpty(t) {
+	if len(c.view.Declarations().All(t.ID, "")) == 0 || !c.May(permission.Operate, q.Topic) || !c.isEmpty(t) {
 		return ""
 	}
 	for i := range q.Settings.Len() {
 		s, value := q.Settings.At(i)
-		stored := c.view.Declared(t.ID, declaration.NewKey("", declaration.KindSetting, s.String()))
+		stored := c.view.Declarations().Item(t.ID, declaration.NewKey("", declaration.KindSetting, s.String()))
 		if value != op.Unset && !stored.Exists() && c.view.TopicOverrides(t.ID).Get(s, op.Unset) == op.Unset {
 			missing = missing.With(s, value)
 		}
@@ -118,7 +118,7 @@ func (q Configure) noteCreator(c *Change) {
 	var items op.Attributes
 	add := func(kind declaration.Kind, name, text string) {
 		key, item := declaration.NewKey("", kind, name), declaration.Item{State: declaration.Created, Value: text, Apps: []string{q.App}}
-		if stored := c.view.Declared(t.ID, key); text != "" && !stored.Exists() {
+		if stored := c.view.Declarations().Item(t.ID, key); text != "" && !stored.Exists() {
 			items = items.With(string(key), item.Encode())
 		}
 	}

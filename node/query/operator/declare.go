@@ -191,7 +191,7 @@ func (m *merge) finish(v *declaration.Version) {
 	}
 	if v != nil {
 		a.Waits = a.Waits || len(a.Missing) > 0
-		v.Revision, v.MergedAt, v.Waits = m.view.DeclaredRevision(), m.node.Now(), a.Waits
+		v.Revision, v.MergedAt, v.Waits = m.view.Declarations().Revision(), m.node.Now(), a.Waits
 		v.Missing, v.Delayed, v.HasLeft = slices.Clone(a.Missing), m.delayed, m.stage.hasLeft
 	}
 }
@@ -270,7 +270,7 @@ func (q Heartbeat) Answer(c *Change, a *Heard) {
 		return
 	}
 	a.Missing, a.Started, a.Waits = v.Missing, started, v.Waits
-	if v.IsStale(c.view.DeclaredRevision(), now) {
+	if v.IsStale(c.view.Declarations().Revision(), now) {
 		a.Merge = &Declare{Document: v.Document, Worker: &Worker{q.WorkerID, name, started, true, v.HasLeft}}
 	}
 }

@@ -140,7 +140,7 @@ func (q DescribeDeclared) Answer(c *Change, a *api.DeclaredValues) {
 		c.end(wire.CodeUnknownTopic, inspect.TextNoTopic)
 		return
 	}
-	m, items := &merge{Change: c}, slices.Clone(c.view.AllDeclared(t.ID, ""))
+	m, items := &merge{Change: c}, slices.Clone(c.view.Declarations().All(t.ID, ""))
 	m.inOrder(func() {
 		m.each(len(items), func(i int) {
 			if v, ok := m.describe(t, items[i]); ok {
@@ -184,7 +184,7 @@ func (m *merge) describe(t machine.TopicView, d *machine.Declared) (v api.Declar
 func (c *Change) withDeclared(topic op.TopicID, group string, changes op.Overrides) op.Overrides {
 	for i := range changes.Len() {
 		if s, value := changes.At(i); value == op.Unset && s != op.SettingPaused {
-			item := c.view.Declared(topic, declaration.NewKey(group, declaration.KindSetting, s.String()))
+			item := c.view.Declarations().Item(topic, declaration.NewKey(group, declaration.KindSetting, s.String()))
 			changes = changes.With(s, declaration.SettingValue(item.Value))
 		}
 	}

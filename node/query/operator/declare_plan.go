@@ -45,7 +45,7 @@ type plan struct {
 // recordOf returns the record of the document's app for a section.
 func (m *merge) recordOf(topic op.TopicID, group string) (record declaration.Item) {
 	for _, app := range m.Document.Names {
-		if record = m.view.Declared(topic, declaration.NewKey(group, declaration.KindApp, app)); record.Exists() {
+		if record = m.view.Declarations().Item(topic, declaration.NewKey(group, declaration.KindApp, app)); record.Exists() {
 			break
 		}
 	}
@@ -221,7 +221,7 @@ func (p *plan) planShare(share *Share) {
 	share.ByKey, share.FromLatest = s.ByKey, s.FromLatest && p.topic.ID != 0 && p.topic.Serial <= p.answer.Started
 	stored := uint64(0)
 	for part := op.PartitionID(0); !share.FromLatest && uint16(part) < p.topic.Partitions; part++ {
-		stored += uint64(p.view.LastSeq(p.topic.ID, part) + 1 - p.view.NextKept(p.topic.ID, part, 1))
+		stored += uint64(p.view.LastSeq(p.topic.ID, part) + 1 - p.view.Retention().NextKept(p.topic.ID, part, 1))
 	}
 	p.work.Visit(int(p.topic.Partitions))
 	p.say(&p.answer.Changes, s, "created, and will read %d stored events", stored)
@@ -243,7 +243,7 @@ func (p *plan) overrides() op.Overrides {
 // caseOf gathers what the rules need to know about one value.
 func (p *plan) caseOf(v declaration.Value) *declaration.Case {
 	c := &declaration.Case{
-		Document: p.Document, Section: p.section, Wanted: v, Stored: p.view.Declared(p.topic.ID, v.Key),
+		Document: p.Document, Section: p.section, Wanted: v, Stored: p.view.Declarations().Item(p.topic.ID, v.Key),
 		IsSync: p.isSync, IsStart: p.isStart, IsFirst: !p.record.Exists(), Running: p.running,
 		IsVisitor: p.section.IsExternal && p.record.Origin == "",
 	}
@@ -261,7 +261,7 @@ func (p *plan) caseOf(v declaration.Value) *declaration.Case {
 		c.Live = p.topic.DeadLetterTopic
 	case declaration.KindSchedule:
 		c.IsSameSchedule = isSameSchedule(v.Text, c.Stored.Value)
-		if s := p.view.Schedule(p.topic.ID, name); s != nil {
+		if s := p.view.Schedules().ByName(p.topic.ID, name); s != nil {
 			p.work.Copy(len(s.Headers) + len(s.Value))
 			c.Live = ScheduleText(s.ScheduleSpec)
 			c.IsUnset = c.Live == v.WithOptions
@@ -308,7 +308,7 @@ func (c *Change) isEmpty(t machine.TopicView) bool {
 // planRemovals decides on the stored values with a prefix that the section does
 // not declare.
 func (p *plan) planRemovals(prefix string) {
-	items := slices.Clone(p.view.AllDeclared(p.topic.ID, prefix))
+	items := slices.Clone(p.view.Declarations().All(p.topic.ID, prefix))
 	p.each(len(items), func(i int) {
 		v := p.section.Value(items[i].Key)
 		if _, kind, _ := v.Key.Split(); v.Text == "" && kind != declaration.KindApp {
@@ -329,7 +329,7 @@ func (p *plan) planValue(v declaration.Value) {
 	}
 	for _, app := range c.Stored.Apps {
 		record := declaration.NewKey("", declaration.KindApp, app)
-		if !slices.Contains(p.Document.Names, app) && p.view.Declared(p.topic.ID, record).State == declaration.Dropped {
+		if !slices.Contains(p.Document.Names, app) && p.view.Declarations().Item(p.topic.ID, record).State == declaration.Dropped {
 			c.Stored.Disown(app)
 		}
 	}
@@ -586,7 +586,7 @@ func (p *plan) planChange(c *declaration.Case) bool {
 // planSchedule plans to set a schedule, or to delete it if spec is nil.
 func (p *plan) planSchedule(name string, spec *op.ScheduleSpec) bool {
 	change, verb := op.ScheduleChange{Action: op.ScheduleDelete, Name: name}, "removed"
-	if old := p.view.Schedule(p.topic.ID, name); spec != nil {
+	if old := p.view.Schedules().ByName(p.topic.ID, name); spec != nil {
 		change.Action, change.Spec, verb = op.ScheduleSet, *spec, "added"
 		if old != nil {
 			verb = "changed"
@@ -598,7 +598,7 @@ func (p *plan) planSchedule(name string, spec *op.ScheduleSpec) bool {
 	p.say(&p.answer.Changes, p.section, "%s the schedule %s", verb, name)
 	p.stages[stageChange] = append(p.stages[stageChange], func() {
 		t := p.currentTopic()
-		old := p.view.Schedule(t.ID, name)
+		old := p.view.Schedules().ByName(t.ID, name)
 		if spec != nil {
 			p.completeSchedule(&change, old, p.Login)
 		}
@@ -673,7 +673,7 @@ func (p *plan) planLeftovers() {
 	noteApps := func(i int) {
 		key := p.section.Values[i].Key
 		if _, kind, _ := key.Split(); kind == declaration.KindTask {
-			for _, app := range p.view.Declared(p.topic.ID, key).Apps {
+			for _, app := range p.view.Declarations().Item(p.topic.ID, key).Apps {
 				mayBeSame[app] = true
 			}
 		}
@@ -682,7 +682,7 @@ func (p *plan) planLeftovers() {
 }
 
 func (p *plan) planLeftoversOf(mayBeSame map[string]bool) {
-	schedules := slices.Clone(p.view.Schedules(p.topic.ID, ""))
+	schedules := slices.Clone(p.view.Schedules().Of(p.topic.ID, ""))
 	p.each(len(schedules), func(i int) {
 		s := schedules[i]
 		v := p.section.Value(declaration.NewKey("", declaration.KindSchedule, s.Name))
@@ -692,7 +692,7 @@ func (p *plan) planLeftoversOf(mayBeSame map[string]bool) {
 			return
 		}
 		switch needs := p.lacks(v); {
-		case !p.Document.Owns(v.Key, []string{app}) || p.view.Declared(p.topic.ID, v.Key).Value != "":
+		case !p.Document.Owns(v.Key, []string{app}) || p.view.Declarations().Item(p.topic.ID, v.Key).Value != "":
 			p.work.Copy(len(s.Headers) + len(s.Value))
 			live := ScheduleText(s.ScheduleSpec)
 			worker := p.running.Holder(v.Key, live, nil)

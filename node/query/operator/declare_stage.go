@@ -74,7 +74,7 @@ func (m *merge) findStage() {
 		m.newPlan(s).findRenames()
 		m.eachMovedTask(queue.Topic, s, func(task string) {
 			st.origins[task] = s.Topic
-			if old := m.view.Schedule(queue.Topic, task); old != nil && s.Value(declaration.NewKey("", declaration.KindSchedule, task)).Text == "" {
+			if old := m.view.Schedules().ByName(queue.Topic, task); old != nil && s.Value(declaration.NewKey("", declaration.KindSchedule, task)).Text == "" {
 				m.newPlan(s).noteMove(old)
 			}
 		})
@@ -104,7 +104,7 @@ func (m *merge) findProgram() {
 		m.each(len(m.Document.Sections), func(i int) {
 			s := m.Document.Sections[i]
 			t, _ := m.view.TopicByName([]byte(s.Topic))
-			items := slices.Clone(m.view.AllDeclared(t.ID, string(declaration.NewKey(s.Group, declaration.KindTask, ""))))
+			items := slices.Clone(m.view.Declarations().All(t.ID, string(declaration.NewKey(s.Group, declaration.KindTask, ""))))
 			m.each(len(items), func(i int) { census.Count(declaration.Decode(items[i].Item), s.Value(items[i].Key).Text != "") })
 		})
 	}, func() {
@@ -128,7 +128,7 @@ func (m *merge) findSuccessor() {
 				return
 			}
 			// A rollback that has begun has made the app a guest.
-			item := m.view.Declared(t.ID, s.Values[i].Key)
+			item := m.view.Declarations().Item(t.ID, s.Values[i].Key)
 			for _, app := range slices.Concat(item.Apps, item.Guests) {
 				if tasks[app]++; app != "" && 2*tasks[app] > len(m.Document.Tasks) {
 					m.stage.successor = app
@@ -141,14 +141,14 @@ func (m *merge) findSuccessor() {
 // findRenames finds the schedules that the section declares under another name:
 // a later one, or after a rollback an earlier one.
 func (p *plan) findRenames() {
-	schedules := slices.Clone(p.view.Schedules(p.topic.ID, ""))
+	schedules := slices.Clone(p.view.Schedules().Of(p.topic.ID, ""))
 	p.each(len(schedules), func(i int) {
 		s := schedules[i]
 		key := declaration.NewKey("", declaration.KindSchedule, s.Name)
 		if p.section.Value(key).Text != "" {
 			return
 		}
-		former := p.view.Declared(p.topic.ID, key).Origin
+		former := p.view.Declarations().Item(p.topic.ID, key).Origin
 		if former == "" && !p.Document.HasTask(s.Name) {
 			return
 		}
@@ -178,7 +178,7 @@ func (st *stage) moveOf(v declaration.Value) scheduleMove {
 // declared the schedule as it is.
 func (p *plan) declared(s *machine.Schedule) (key declaration.Key, item declaration.Item, ok bool) {
 	key = declaration.NewKey("", declaration.KindSchedule, s.Name)
-	item = p.view.Declared(p.topic.ID, key)
+	item = p.view.Declarations().Item(p.topic.ID, key)
 	p.work.Copy(len(s.Headers) + len(s.Value))
 	return key, item, p.Document.Owns(key, item.Apps) && item.Value == ScheduleText(s.ScheduleSpec)
 }
@@ -198,7 +198,7 @@ func (p *plan) noteMove(s *machine.Schedule) {
 // eachMovedTask calls do for each task of the program that is stored for the
 // app in a queue, and that the queue's section s does not declare.
 func (m *merge) eachMovedTask(topic op.TopicID, s *declaration.Section, do func(task string)) {
-	items := slices.Clone(m.view.AllDeclared(topic, string(declaration.NewKey("", declaration.KindTask, ""))))
+	items := slices.Clone(m.view.Declarations().All(topic, string(declaration.NewKey("", declaration.KindTask, ""))))
 	m.each(len(items), func(i int) {
 		key := items[i].Key
 		if _, _, task := key.Split(); s.Value(key).Text == "" && m.Document.HasTask(task) && m.Document.Owns(key, declaration.Decode(items[i].Item).Apps) {
@@ -216,7 +216,7 @@ func (m *merge) isMoving(task declaration.Key) bool {
 			return false
 		}
 		t, _ := m.view.TopicByName([]byte(s.Topic))
-		return m.view.Declared(t.ID, task).Value == ""
+		return m.view.Declarations().Item(t.ID, task).Value == ""
 	})
 }
 
@@ -261,7 +261,7 @@ func (p *plan) checkQueue() {
 		jobs += cursor.Unsettled
 	}
 	m.work.Visit(int(queue.Partitions))
-	moved, schedules := map[string]bool{}, slices.Clone(m.view.Schedules(t.ID, ""))
+	moved, schedules := map[string]bool{}, slices.Clone(m.view.Schedules().Of(t.ID, ""))
 	left := Left{Queue: t.Name}
 	note := func(task string) {
 		if !moved[task] && !m.stage.wasApplied {
@@ -314,11 +314,11 @@ func (p *plan) planDroppedSchedules() {
 	// code drops a queue, and leaves a mark for later merges.
 	isDropped := (p.isSync || st.isServed) && (isMarked || p.isSync || p.isStart && !st.wasApplied)
 	st.hasLeft = st.hasLeft || isMarked
-	items := slices.Clone(p.view.AllDeclared(p.topic.ID, string(declaration.NewKey("", declaration.KindSchedule, ""))))
+	items := slices.Clone(p.view.Declarations().All(p.topic.ID, string(declaration.NewKey("", declaration.KindSchedule, ""))))
 	p.each(len(items), func(i int) {
 		key, item := items[i].Key, declaration.Decode(items[i].Item)
 		_, _, name := key.Split()
-		s, hasTask := p.view.Schedule(p.topic.ID, name), p.Document.HasTask(name)
+		s, hasTask := p.view.Schedules().ByName(p.topic.ID, name), p.Document.HasTask(name)
 		if s != nil {
 			hasTask = p.Document.HasTask(string(joboption.Task.In([]byte(s.Headers))))
 		}
@@ -358,7 +358,7 @@ func (m *merge) eachTaskFrom(queue string, do func(task string)) {
 		s := m.Document.Sections[i]
 		t, _ := m.view.TopicByName([]byte(s.Topic))
 		m.each(len(s.Values), func(i int) {
-			if _, kind, task := s.Values[i].Key.Split(); kind == declaration.KindTask && m.view.Declared(t.ID, s.Values[i].Key).Origin == queue {
+			if _, kind, task := s.Values[i].Key.Split(); kind == declaration.KindTask && m.view.Declarations().Item(t.ID, s.Values[i].Key).Origin == queue {
 				do(task)
 			}
 		})
@@ -370,12 +370,12 @@ func (m *merge) eachTaskFrom(queue string, do func(task string)) {
 // pause moves with it.
 func (c *Change) moveSchedule(topic op.TopicID, name string, spec *op.ScheduleSpec) {
 	task := string(joboption.Task.In([]byte(spec.Headers)))
-	from, _ := c.view.TopicByName([]byte(c.view.Declared(topic, declaration.NewKey("", declaration.KindTask, task)).Origin))
-	old := c.view.Schedule(from.ID, name)
+	from, _ := c.view.TopicByName([]byte(c.view.Declarations().Item(topic, declaration.NewKey("", declaration.KindTask, task)).Origin))
+	old := c.view.Schedules().ByName(from.ID, name)
 	if old == nil || from.ID == topic || !c.May(permission.Operate, from.Name) || !c.May(permission.Publish, from.Name) {
 		return
 	}
-	isDeclared := c.view.Declared(from.ID, declaration.NewKey("", declaration.KindSchedule, name)).Value != ""
+	isDeclared := c.view.Declarations().Item(from.ID, declaration.NewKey("", declaration.KindSchedule, name)).Value != ""
 	if isDeclared || string(joboption.Task.In([]byte(old.Headers))) != task {
 		return
 	}

@@ -29,7 +29,7 @@ func (q Erase) Answer(c *Change, a *api.Erasure) {
 		return
 	}
 	r := o.Erasure.Receipt
-	_, isKnown := c.view.ErasureByID(r.ID)
+	_, isKnown := c.view.Erasures().ByID(r.ID)
 	if why := c.node.Inspector().SpareMerged(o, q.AcceptLoss); why != "" && !isKnown {
 		c.end(wire.CodeGroupExistsMismatch, why)
 		return
@@ -38,7 +38,7 @@ func (q Erase) Answer(c *Change, a *api.Erasure) {
 		return
 	}
 	c.onSuccess = func(*op.Op, *machine.Result) {
-		e, _ := c.view.ErasureByID(r.ID)
+		e, _ := c.view.Erasures().ByID(r.ID)
 		// Only two choices can contradict each other: a restore may have added
 		// one. A receipt of format version 12 has no way to say "keep".
 		known := *e.Receipt

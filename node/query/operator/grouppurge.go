@@ -76,7 +76,7 @@ func (c *Change) continueGroupPurge(x *groupPurge) {
 			continue
 		}
 		all := c.view.WorkflowCounts()
-		tracked := min(c.view.NamesOf(x.group.ID).Jobs/len(x.until)+all.Children+all.Living, int(x.until[p]-min(x.until[p], cursor.Floor)))
+		tracked := min(c.view.Names().CountsOf(x.group.ID).Jobs/len(x.until)+all.Children+all.Living, int(x.until[p]-min(x.until[p], cursor.Floor)))
 		drops := 1 + (int(cursor.Handed)+int(cursor.Deferred)+tracked+hooks)/machine.DropMax
 		drop := op.Op{Kind: op.KindDrop, Topic: x.group.Topic, Group: x.group.ID, Partition: op.PartitionID(p), Sequence: x.until[p], Variant: op.VariantSelected}
 		for range min(drops, dropsPerBatch-c.inFlight) {

@@ -174,7 +174,7 @@ func (c *jobChange) retryIfNameIsFree(job op.Origin, j *machine.JobView) bool {
 // published with if_running and another job has its name. isKnown is false
 // until the job's dead letter has been read.
 func (c *jobChange) needsTakenName(job op.Origin, j *machine.JobView) (needs, isKnown bool) {
-	if !j.LetterLive || !c.view.NameIsTaken(job) {
+	if !j.LetterLive || !c.view.Names().IsTaken(job) {
 		return false, true
 	}
 	c.from = j.Letter.Topic

@@ -50,7 +50,7 @@ func (q Publish) Answer(c *Change, a *machine.JobPlace) {
 	default:
 		c.checkOptions(q.Login, t.ID, published, len(q.Value))
 	}
-	headers, err := c.view.WithHooks(t.ID, published, len(q.Value))
+	headers, err := c.view.Declarations().WithHooks(t.ID, published, len(q.Value))
 	if err != nil {
 		c.end(wire.CodeMalformedPayload, err.Error())
 	}
@@ -112,5 +112,5 @@ func (c *Change) proposeWithinQuota(login *access.Login, o *op.Op) {
 func (q Publish) copiesErased(v machine.View, topic op.TopicID) bool {
 	original := format.Record{Key: q.Key, Headers: q.Headers}
 	tags := original.OwnerTags(v.TopicDigest(topic), q.CopyOf.Partition)
-	return q.CopyOf.Sequence != 0 && v.Doomed(topic, q.CopyOf.Partition, q.CopyOf.Sequence, tags[:]...) != 0
+	return q.CopyOf.Sequence != 0 && v.Erasures().Doomed(topic, q.CopyOf.Partition, q.CopyOf.Sequence, tags[:]...) != 0
 }

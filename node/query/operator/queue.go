@@ -170,7 +170,7 @@ func (qs *Queue) NoteApplied(o *op.Op) {
 // OnEpochStart is called when an EpochStart was applied. A new leader knows no
 // workers, and what it knew in an earlier epoch is out of date.
 func (qs *Queue) OnEpochStart() {
-	qs.workers = declaration.NewWorkers(qs.node.Now(), clock.Duration(qs.node.View().WorkerSilenceMillis())*clock.Millisecond)
+	qs.workers = declaration.NewWorkers(qs.node.Now(), clock.Duration(qs.node.View().Declarations().WorkerSilenceMillis())*clock.Millisecond)
 }
 
 // NoteClient is called for each event of a client's connection.

@@ -113,11 +113,11 @@ func (c *walk) continueRedrive() {
 	seek := func(part op.PartitionID, seq op.Sequence) op.Sequence {
 		listed := c.q.Sequences
 		if len(listed) == 0 {
-			return c.view.NextKept(t.ID, part, seq)
+			return c.view.Retention().NextKept(t.ID, part, seq)
 		}
 		passed, _ := slices.BinarySearch(listed, uint64(seq))
 		for _, s := range listed[passed:] {
-			if next := op.Sequence(s); c.view.NextKept(t.ID, part, next) == next {
+			if next := op.Sequence(s); c.view.Retention().NextKept(t.ID, part, next) == next {
 				return next
 			}
 		}

@@ -161,7 +161,7 @@ func (c *resetting) continueSearches(g machine.GroupView) bool {
 	for p := range c.searches {
 		s := &c.searches[p]
 		s.low = max(s.low, c.view.FirstSeq(g.Topic, op.PartitionID(p)))
-		gaps := c.view.GapSet(g.Topic, op.PartitionID(p))
+		gaps := c.view.Retention().GapSet(g.Topic, op.PartitionID(p))
 		for s.low < s.high {
 			if c.yield() {
 				return false
@@ -276,7 +276,7 @@ func (c *resetting) mayBeRemoved(topic op.TopicID, part op.PartitionID, target o
 	case c.q.To != ResetToSequence || target > v.LastSeq:
 		return false
 	}
-	return target < c.view.FirstSeq(topic, part) || c.view.GapSet(topic, part).Count(target, v.LastSeq) > 0
+	return target < c.view.FirstSeq(topic, part) || c.view.Retention().GapSet(topic, part).Count(target, v.LastSeq) > 0
 }
 
 // admitReset reports whether there is memory for the group's cursors and for

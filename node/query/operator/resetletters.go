@@ -36,7 +36,7 @@ func (c *resetting) noteLetters(p op.PartitionID, next op.Sequence) {
 	g, _ := c.view.Group(c.group)
 	if c.view.IsReplayed(g.ID, p, next) && c.hasLetters(g, p) {
 		plan := &c.reset.partitions[p]
-		plan.letter, plan.lastLetter = c.view.SpentTo(g.Topic.Twin(), p), c.view.LastSeq(g.Topic.Twin(), p)
+		plan.letter, plan.lastLetter = c.view.Retention().SpentTo(g.Topic.Twin(), p), c.view.LastSeq(g.Topic.Twin(), p)
 	}
 }
 
@@ -51,7 +51,7 @@ func (c *resetting) purgeLetters(g machine.GroupView) {
 				return
 			}
 			c.work.Visit(1)
-			seq := c.view.NextKept(g.Topic.Twin(), p, plan.letter+1)
+			seq := c.view.Retention().NextKept(g.Topic.Twin(), p, plan.letter+1)
 			if seq <= plan.lastLetter && !c.purgeIfReplayed(g, p, seq) {
 				return
 			}

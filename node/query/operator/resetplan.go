@@ -88,7 +88,7 @@ func (c *resetting) planReset(g machine.GroupView) bool {
 		case keeps && p.searched+1 < p.target:
 			r.findKept(c.view, g, part)
 		case r.countLost(c.view, g.ID, part):
-			p.gaps = c.view.GapSet(g.Topic, part)
+			p.gaps = c.view.Retention().GapSet(g.Topic, part)
 			r.planned++
 		}
 	}
@@ -99,13 +99,13 @@ func (c *resetting) planReset(g machine.GroupView) bool {
 // target and were not yet due at r.since. One call adds at most one message.
 func (r *resetPlan) findKept(v machine.View, g machine.GroupView, part op.PartitionID) {
 	p := &r.partitions[part]
-	seq, found := v.NextDueAfter(g.Topic, part, max(p.searched+1, v.FirstSeq(g.Topic, part)), p.target-1, r.since)
+	seq, found := v.Retention().NextDueAfter(g.Topic, part, max(p.searched+1, v.FirstSeq(g.Topic, part)), p.target-1, r.since)
 	if !found {
 		p.searched = seq - 1
 		return
 	}
 	p.searched = seq
-	if v.GapSet(g.Topic, part).Has(seq) {
+	if v.Retention().GapSet(g.Topic, part).Has(seq) {
 		return
 	}
 	p.kept = append(p.kept, seq)
@@ -128,7 +128,7 @@ func (r *resetPlan) countLost(v machine.View, g op.GroupID, part op.PartitionID)
 		return false
 	}
 	p.nextFirst = c.NextFirst
-	p.lost += int64(v.DeferredBelow(g, part, p.target))
+	p.lost += int64(v.Delays().DeferredBelow(g, part, p.target))
 	queue := v.Queue(g, part)
 	r.freed += int(c.Deferred) - queue.Parked()
 	return true

@@ -27,7 +27,7 @@ func (q ChangeSchedule) Answer(c *Change, a *inspect.ScheduleAnswer) {
 	if !ok {
 		return
 	}
-	scheduler, old := c.node.Scheduler(), c.view.Schedule(topic.ID, q.Name)
+	scheduler, old := c.node.Scheduler(), c.view.Schedules().ByName(topic.ID, q.Name)
 	change := op.ScheduleChange{Action: q.Action, Name: q.Name}
 	switch {
 	case change.Action == op.ScheduleSet:
@@ -97,12 +97,12 @@ func (c *Change) checkOccurrence(change *op.ScheduleChange, bytesMax uint64) {
 // schedule has been applied successfully.
 func (c *Change) changedSchedule(o *op.Op, res *machine.Result) inspect.ScheduleAnswer {
 	change := o.ScheduleChange()
-	a := c.node.Inspector().Schedule(o.Topic, c.view.Schedule(o.Topic, change.Name))
+	a := c.node.Inspector().Schedule(o.Topic, c.view.Schedules().ByName(o.Topic, change.Name))
 	a.Created = change.Action == op.ScheduleSet && res.Created == machine.CreatedNew
 	a.Skipped = change.Action == op.ScheduleRun && !res.Append.Present
 	topic, _ := c.view.Topic(o.Topic)
 	if g, ok := c.view.DefaultGroup(topic.Name); ok {
-		jobs := c.view.JobsNamed(g.ID, wire.ScheduleJobName(change.Name))
+		jobs := c.view.Names().JobsNamed(g.ID, wire.ScheduleJobName(change.Name))
 		a.Open = []machine.JobPlace{jobs.Unstarted, jobs.Started}
 	}
 	if a.Skipped {

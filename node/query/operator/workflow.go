@@ -101,7 +101,7 @@ func (q Signal) send(c *Change, a *JobsChanged) {
 // unreadable or must still be read.
 func (c *Change) tagsOfUnstarted(topic op.TopicID, job op.Origin) (none op.OwnerTags) {
 	_, hasStarted := c.view.Delivery(job.Group, job.Partition, job.Sequence)
-	isStored := job.Sequence <= c.view.LastSeq(topic, job.Partition) && c.view.NextKept(topic, job.Partition, job.Sequence) == job.Sequence
+	isStored := job.Sequence <= c.view.LastSeq(topic, job.Partition) && c.view.Retention().NextKept(topic, job.Partition, job.Sequence) == job.Sequence
 	if hasStarted || !isStored {
 		return none
 	}

@@ -126,7 +126,7 @@ func (b *builder) findBudget(state machine.JobView, told toldBudget) (*api.Budge
 	if state.State != wire.JobReady {
 		return nil, true
 	}
-	budget := v.BudgetWait(b.Current, price, b.src.Now, b.src.Wall)
+	budget := v.Budgets().Wait(b.Current, price, b.src.Now, b.src.Wall)
 	if budget == nil {
 		return nil, true
 	}
@@ -139,7 +139,7 @@ func (b *builder) findBudget(state machine.JobView, told toldBudget) (*api.Budge
 			return nil, false
 		}
 		price = uint32(joboption.PriceIn(job.Headers))
-		budget = v.BudgetWait(b.Current, price, b.src.Now, b.src.Wall) // the real price can only make the wait longer
+		budget = v.Budgets().Wait(b.Current, price, b.src.Now, b.src.Wall) // the real price can only make the wait longer
 	}
 	b.cursor.budget = toldBudget{markOf(budget, b.src.Now), uint64(price)}
 	return budget, true

@@ -154,7 +154,7 @@ func (m *shopWatch) onErase(v machine.View, o *op.Op) {
 		}
 	}
 	for _, c := range m.customers {
-		e, isKnown := v.ErasureByID(c.id)
+		e, isKnown := v.Erasures().ByID(c.id)
 		if isKnown && !c.isBegun {
 			c.isBegun, c.wasOnDisk = true, m.w.MemberWith([]byte(c.canary)) != ""
 			m.checkNothingLost(v, c)
@@ -198,8 +198,8 @@ func (m *shopWatch) checkKept(v machine.View) {
 		if g, _ := v.Group(k.job.Group); g.Topic != at.topic || at.seq < v.FirstSeq(at.topic, at.part) || m.lost != "" {
 			continue
 		}
-		for at.seq = v.NewestResult(k.job.Group, k.job.Partition, k.job.Sequence); ; at.seq = m.links[at] {
-			if at.seq = v.Bridge(at.topic, at.part, at.seq); at.seq <= k.at.seq {
+		for at.seq = v.Results().Newest(k.job.Group, k.job.Partition, k.job.Sequence); ; at.seq = m.links[at] {
+			if at.seq = v.Erasures().Bridge(at.topic, at.part, at.seq); at.seq <= k.at.seq {
 				break
 			}
 		}

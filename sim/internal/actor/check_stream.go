@@ -343,7 +343,7 @@ func (m *workflowWatch) followStreams(v machine.View, c *op.WorkflowChange, res 
 	if c.Action == op.WorkflowSweep {
 		m.streams.freedEarly = m.streams.freedEarly || c.Flags&op.WorkflowEarly != 0
 		m.streams.closed = slices.DeleteFunc(m.streams.closed, func(j *workflowJob) bool {
-			j.isStreamOverdue = m.jobs[j.at] != j || m.now-j.closedAt >= v.KeepFinished(j.at.Group)
+			j.isStreamOverdue = m.jobs[j.at] != j || m.now-j.closedAt >= v.Results().KeepFinished(j.at.Group)
 			return j.isStreamOverdue
 		})
 	}

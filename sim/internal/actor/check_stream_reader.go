@@ -248,7 +248,7 @@ func (r *stateReader) read(v machine.View) {
 	record := func(p op.PartitionID, seq op.Sequence) (format.Record, bool) {
 		rec, ok := s.records[recordPlace{g.Topic, p, seq}]
 		isJob := p == j.at.Partition && seq == j.at.Sequence // the job's own record, which is read to learn the job's cost
-		if !ok && !isJob || v.NextKept(g.Topic, p, seq) != seq {
+		if !ok && !isJob || v.Retention().NextKept(g.Topic, p, seq) != seq {
 			r.fail("needs record %d of partition %d, which is gone", seq, p)
 		}
 		return rec, !s.rand.Bool(30) // false simulates a record that must first be read from disk

@@ -195,7 +195,7 @@ func (w *Actors) FollowWorkflows(v machine.View, o *op.Op, res *machine.Result, 
 		return
 	}
 	_, _, now := v.Applied()
-	m.now = now + v.Downtime()
+	m.now = now + v.Delays().Downtime()
 	c := o.WorkflowChange()
 	if c.Action == op.WorkflowSignal && o.Kind == op.KindPublish {
 		c, res = publishedSignal(v, o, *res)
@@ -580,14 +580,14 @@ func (m *workflowWatch) observeEnd(v machine.View, j *workflowJob, o *op.Op, res
 // keep_finished_ms and then frees them, even if that setting has changed.
 func (m *workflowWatch) checkEnded(v machine.View) {
 	next, isPlanned := v.Workflows().NextSweep()
-	isSwept := !isPlanned || next != 0 && next+v.Downtime() > m.now
+	isSwept := !isPlanned || next != 0 && next+v.Delays().Downtime() > m.now
 	m.ended = slices.DeleteFunc(m.ended, func(j *workflowJob) bool {
 		if m.jobs[j.at] != j {
 			return true
 		}
 		w, _ := v.Workflows().Workflow(j.at)
-		age, keep := m.now-j.endedAt, v.KeepFinished(j.at.Group)
-		mayBeNeeded := len(j.spawned) > 0 || j.spawner != nil || v.Workflows().MayHaveOnCancel(j.at) || j.letter != 0 || v.KeepsSteps(j.at.Group)
+		age, keep := m.now-j.endedAt, v.Results().KeepFinished(j.at.Group)
+		mayBeNeeded := len(j.spawned) > 0 || j.spawner != nil || v.Workflows().MayHaveOnCancel(j.at) || j.letter != 0 || v.History().KeepsSteps(j.at.Group)
 		isFreed := w.Steps < len(j.steps)
 		j.wasOverdue = j.wasOverdue || age >= keep // raising keep_finished_ms later cannot stop the freeing
 		if isFreed && !j.wasOverdue || !isFreed && isSwept && !mayBeNeeded && age > keep+2000 {
@@ -604,7 +604,7 @@ func (m *workflowWatch) checkOpen(v machine.View, j *workflowJob) {
 	j.state = view.State
 	// A job that has become ready because its due time passed keeps that time,
 	// since the timer that wakes it may be late.
-	if j.state != wire.JobReady || j.due+v.Downtime() > m.now {
+	if j.state != wire.JobReady || j.due+v.Delays().Downtime() > m.now {
 		j.due = view.Due
 	}
 	m.expected.observe(j, &view)
@@ -814,7 +814,7 @@ func (m *workflowWatch) unneededIn(v machine.View, t *machine.TopicView, p op.Pa
 	starts := m.w.Leader().Segments(t.ID, t.Generation, p)
 	for i := 1; i < len(starts); i++ {
 		live, ok := nextLive(t.ID, starts[i-1])
-		if (!ok || live.First >= starts[i]) && v.NextKept(t.ID, p, starts[i-1]) < starts[i] {
+		if (!ok || live.First >= starts[i]) && v.Retention().NextKept(t.ID, p, starts[i-1]) < starts[i] {
 			return fmt.Sprintf("the records %d to %d of %s partition %d", starts[i-1], starts[i]-1, t.Name, p)
 		}
 	}

@@ -232,7 +232,7 @@ func (m *workflowWatch) failStep(v machine.View, j *workflowJob, s *workflowStep
 		return
 	}
 	step, _ := v.Workflows().Step(j.at, s.index)
-	got, want := step.Due+v.Downtime()-m.now, min(op.LogMillis(workflowBackoffMillis)<<min(s.failures-1, 10), workflowBackoffMaxMillis)
+	got, want := step.Due+v.Delays().Downtime()-m.now, min(op.LogMillis(workflowBackoffMillis)<<min(s.failures-1, 10), workflowBackoffMaxMillis)
 	if got < want*9/10 || got > want*11/10 {
 		m.fail(PropertyBackoff, j, "after %d failures the step %s waits for %d ms, and not about %d", s.failures, s.name, got, want)
 	}

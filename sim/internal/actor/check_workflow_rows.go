@@ -61,8 +61,8 @@ func (m *workflowWatch) checkStep(v machine.View, j *workflowJob, s *workflowSte
 	switch set := &row.Set; {
 	case row.Kind != s.kind || row.State != stepStates[s.toldState()] || row.Forgotten || row.Question != s.isQuestion:
 		m.fail(PropertyStepKept, j, "the step %s is %s, and the node has %+v", s.name, s.toldState(), row)
-	case awaitsDeadline && row.Due+v.Downtime() != s.deadline:
-		m.fail(PropertyWakeUp, j, "the step %s waits until %d, and not %d", s.name, row.Due+v.Downtime(), s.deadline)
+	case awaitsDeadline && row.Due+v.Delays().Downtime() != s.deadline:
+		m.fail(PropertyWakeUp, j, "the step %s waits until %d, and not %d", s.name, row.Due+v.Delays().Downtime(), s.deadline)
 	case set.Revision != s.revision, set.Cancelled != s.cancelled, set.Marked != s.marked, s.markRecord != 0 && set.MarkRecord != s.markRecord:
 		m.fail(PropertyChildCounts, j, "the set %s has revision %d and %d marked children, and the node has %+v", s.name, s.revision, s.marked, *set)
 	case s.isSet():

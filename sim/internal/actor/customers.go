@@ -248,7 +248,7 @@ func (s *shop) serve(n Node, v machine.View, c *customer) {
 		headers = wire.AppendHeader(headers, "note", canary+" header")
 		n.Query(query.New(operator.Publish{Topic: queue, Key: []byte(key), Value: []byte(value), Headers: headers}))
 	}
-	e, isKnown := v.ErasureByID(c.id)
+	e, isKnown := v.Erasures().ByID(c.id)
 	if s.more && e.State != machine.ErasureRemoving && c.completedAt == 0 && !s.w.Quiesced {
 		s.readRemoved(n, v, c)
 	}

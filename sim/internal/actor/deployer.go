@@ -59,9 +59,9 @@ func documentOf(version int64, isWorker bool) (*declaration.Document, release) {
 // inEffect returns the values that the queue has.
 func inEffect(v machine.View) (r release) {
 	t, _ := v.TopicByName([]byte(declaredQueue))
-	r[0], r[1] = declaration.SettingText(v.TopicOverrides(t.ID).Get(op.SettingMaxRunning, op.Unset)), v.Declared(t.ID, declaredKeys[1]).Value
+	r[0], r[1] = declaration.SettingText(v.TopicOverrides(t.ID).Get(op.SettingMaxRunning, op.Unset)), v.Declarations().Item(t.ID, declaredKeys[1]).Value
 	for i, name := range []string{"a", "b"} {
-		if s := v.Schedule(t.ID, name); s != nil {
+		if s := v.Schedules().ByName(t.ID, name); s != nil {
 			r[2+i] = operator.ScheduleText(s.ScheduleSpec)
 		}
 	}

@@ -197,7 +197,7 @@ func (x *inquiry) askLists() {
 	prefix := topic[:x.rand.Intn(2)]
 	if isQueue {
 		inquire(x, inspect.ListSchedules{Topic: topic, Max: x.Max}, func(a inspect.ScheduleAnswer) bool {
-			all := x.view.Schedules(x.group.Topic, "")
+			all := x.view.Schedules().Of(x.group.Topic, "")
 			return slices.Equal(a.Items, all[:len(a.Items)]) && a.More == (len(a.Items) < len(all))
 		})
 	}

@@ -91,7 +91,7 @@ func (k *scheduleOperator) send() {
 func (k *scheduleOperator) finish(v machine.View, now uint64) {
 	t, _ := v.TopicByName([]byte(ScheduledQueue))
 	k.ended = true
-	for _, s := range v.Schedules(t.ID, "") {
+	for _, s := range v.Schedules().Of(t.ID, "") {
 		k.ended = k.ended && s.Next == 0
 		if s.Next > now {
 			k.add(operator.ChangeSchedule{Name: s.Name, Action: op.SchedulePause})

@@ -426,7 +426,7 @@ func (k *workflowOperator) finish(v machine.View) {
 	}
 	keepsSteps := func(queue string) bool {
 		g, _ := v.DefaultGroup(queue)
-		return v.KeepsSteps(g.ID)
+		return v.History().KeepsSteps(g.ID)
 	}
 	switch isLate := k.w.Now.Sub(k.drainedAt) > workflowFreedWithin; {
 	case k.busyQueue(v) != "" || len(m.jobs) != k.jobsSeen: // a hook job may start and die between two calls
@@ -437,7 +437,7 @@ func (k *workflowOperator) finish(v machine.View) {
 		k.drainedAt = k.w.Now
 		for _, queue := range madeQueues(v) {
 			k.change(k.rand, queue, "purge_dead")
-			if g, _ := v.DefaultGroup(queue); v.KeepFinished(g.ID) != op.LogMillis(workflowKeep.Millis()) || v.KeepsSteps(g.ID) {
+			if g, _ := v.DefaultGroup(queue); v.Results().KeepFinished(g.ID) != op.LogMillis(workflowKeep.Millis()) || v.History().KeepsSteps(g.ID) {
 				k.keep(queue, workflowKeep, 0)
 			}
 		}

@@ -152,7 +152,7 @@ func (l *Leader) elect(version uint8) {
 }
 
 func (l *Leader) setTerms() {
-	terms := l.view.HistoryTerms()
+	terms := l.view.History().Terms()
 	terms.WallOffset, terms.SegmentBytes = int64(l.wall())-int64(l.now()), 4096
 	terms.IsDefault, terms.LacksRoom = l.rand.Bool(700), l.rand.Bool(100)
 	terms.DefaultMillis, terms.KeepsSteps, terms.StepBytes = l.millis(), l.rand.Bool(500), oneOf[uint64](l.rand, 500, 1<<20)

@@ -96,9 +96,9 @@ func (l *Leader) changeLimit(g machine.GroupView, c op.LimitChange) {
 }
 
 func (l *Leader) removeKeyLimits(g machine.GroupView) {
-	for key := l.view.NextLimitedKey(g.ID, ""); key != ""; key = l.view.NextLimitedKey(g.ID, key) {
+	for key := l.view.Budgets().NextLimitedKey(g.ID, ""); key != ""; key = l.view.Budgets().NextLimitedKey(g.ID, key) {
 		l.changeLimit(g, op.LimitChange{Key: key})
-		if l.view.KeyLimit(g.ID, key, l.now()).Paused {
+		if l.view.Budgets().KeyLimit(g.ID, key, l.now()).Paused {
 			l.changeLimit(g, op.LimitChange{Key: key, Resume: true})
 		}
 	}
@@ -127,10 +127,10 @@ func (l *Leader) bucketsOf(o *op.Op) (buckets []machine.LimitView) {
 	if o.Kind != op.KindDeal || !l.hasCosts() {
 		return nil
 	}
-	buckets = append(buckets, l.view.GroupLimit(o.Group, l.now()))
+	buckets = append(buckets, l.view.Budgets().GroupLimit(o.Group, l.now()))
 	for i := range o.Steps() {
 		j := l.jobAt(o.Group, o.Step(i).Partition, o.Step(i).Sequence)
-		buckets = append(buckets, l.view.KeyLimit(o.Group, string(j.record.Key), l.now()))
+		buckets = append(buckets, l.view.Budgets().KeyLimit(o.Group, string(j.record.Key), l.now()))
 	}
 	return buckets
 }
@@ -143,7 +143,7 @@ func (l *Leader) bucketsOfJob(j *job) []machine.LimitView {
 	if _, exists := l.view.Group(j.Group); !exists {
 		return nil
 	}
-	return []machine.LimitView{l.view.GroupLimit(j.Group, l.now()), l.view.KeyLimit(j.Group, string(j.record.Key), l.now())}
+	return []machine.LimitView{l.view.Budgets().GroupLimit(j.Group, l.now()), l.view.Budgets().KeyLimit(j.Group, string(j.record.Key), l.now())}
 }
 
 // followCosts checks the costs that an applied op has charged, and updates the
@@ -184,7 +184,7 @@ func (l *Leader) checkMeter(j *job, c *op.WorkflowChange, res *machine.Result, b
 	lowest, isPaused := min(buckets[0].Balance, buckets[1].Balance), buckets[1].Paused
 	waits := res.Workflow.Suspended
 	if c.Flags&op.WorkflowHold != 0 || res.Cancelled {
-		waits = l.view.MeteredWait(j.Origin, 0) != nil
+		waits = l.view.Budgets().MeteredWait(j.Origin, 0) != nil
 	}
 	mayWait, mustWait := isPaused || lowest < 0, isPaused || lowest+j.wakes.estimate < 0
 	knowsKey := !l.view.LacksIndex(j.Group)
@@ -238,7 +238,7 @@ func (l *Leader) checkFreeWakes(g machine.GroupView) {
 		if j.Group != g.ID || l.nextCost(j) != 0 || l.lookUp(j).State != wire.JobReady {
 			continue
 		}
-		if limit := l.view.KeyLimit(g.ID, string(j.record.Key), l.now()); limit.Running == 0 && !limit.Paused {
+		if limit := l.view.Budgets().KeyLimit(g.ID, string(j.record.Key), l.now()); limit.Running == 0 && !limit.Paused {
 			l.Fail(actor.PropertyWakeUp, "%+v is ready for a free wake, and is not offered", j.Origin)
 		}
 	}

@@ -78,7 +78,7 @@ func New(s *stage.Stage, m *machine.Machine, models Models, queues []*op.Configu
 
 func (l *Leader) now() op.LogMillis { return 1 + op.LogMillis(clock.Duration(l.Now).Millis()) }
 
-func (l *Leader) wall() uint64 { return uint64(l.TrueWall()) + uint64(l.view.Downtime()) }
+func (l *Leader) wall() uint64 { return uint64(l.TrueWall()) + uint64(l.view.Delays().Downtime()) }
 
 func (l *Leader) skipTo(t op.LogMillis) {
 	l.Now = max(l.Now, clock.Instant(clock.Duration(t-1)*clock.Millisecond))
@@ -194,7 +194,7 @@ func (l *Leader) addStarts(g machine.GroupView, deal *op.Op, most int) (leases i
 	next, ok := l.plan.Next()
 	for ok && leases < most {
 		q, record := l.view.Queue(g.ID, next.Partition), &l.jobAt(g.ID, next.Partition, next.Sequence).record
-		delayed, _ := l.view.NotDue(g.Topic, next.Partition, next.Sequence, l.now(), 1)
+		delayed, _ := l.view.Delays().NotDue(g.Topic, next.Partition, next.Sequence, l.now(), 1)
 		step := op.Step{Partition: next.Partition, Sequence: next.Sequence}
 		price := uint32(joboption.PriceIn(record.Headers))
 		ok = false
@@ -214,7 +214,7 @@ func (l *Leader) addStarts(g machine.GroupView, deal *op.Op, most int) (leases i
 		default:
 			step.Receive, step.LeaseMillis, step.Retries = receive, leaseMillis, uint64(joboption.RetriesIn(record.Headers))
 			step.Price = price
-			if l.view.KeepsHistory(g.ID) {
+			if l.view.History().Keeps(g.ID) {
 				deal.History = appendStart(deal.History, deal.Steps(), joboption.Task.In(record.Headers))
 			}
 			leases++

@@ -354,7 +354,7 @@ func (d *dispatch) isTooLate(s *scan, seq op.Sequence, rec *format.Record) bool 
 // step that moves the group past the job, unless max_delayed leaves no room for
 // that.
 func (d *dispatch) deferDelayed(job machine.PlannedJob) bool {
-	delayed, due := d.gs.view.NotDue(d.state.Topic, job.Partition, job.Sequence, d.now, 1)
+	delayed, due := d.gs.view.Delays().NotDue(d.state.Topic, job.Partition, job.Sequence, d.now, 1)
 	switch {
 	case delayed == 0:
 		return false

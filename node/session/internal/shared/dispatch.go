@@ -133,7 +133,7 @@ func (d *dispatch) begin(gs *Groups, g *group, state *machine.GroupView) {
 		lease:         gs.LeaseOf(g.id, wire.LeaseOfGroup),
 		shortestLease: math.MaxUint32,
 		lacksMemory:   gs.host.LacksMemory(),
-		keepsHistory:  gs.view.KeepsHistory(g.id),
+		keepsHistory:  gs.view.History().Keeps(g.id),
 		stepsMax:      int(min(op.DealMax, idsLeft)),
 		batch:         op.NewDeal(g.id, &d.batch),
 		scans:         d.scans[:0], withRoom: d.withRoom, withRoomAhead: d.withRoomAhead, plan: &gs.plan,
@@ -374,7 +374,7 @@ type jobContent struct {
 
 func (d *dispatch) contentOf(rec *format.Record) jobContent {
 	label := d.labelOf(rec.Key, rec.Headers)
-	return jobContent{bytes: rec.ContentSize(), retries: d.gs.view.Retries(d.state.Topic, rec.Headers), price: joboption.PriceIn(rec.Headers), label: label}
+	return jobContent{bytes: rec.ContentSize(), retries: d.gs.view.Declarations().Retries(d.state.Topic, rec.Headers), price: joboption.PriceIn(rec.Headers), label: label}
 }
 
 // labelOf returns the label for the lease of a job with this key and these
@@ -392,14 +392,14 @@ func (d *dispatch) labelOf(key, headers []byte) op.Label {
 // until the next lease.
 func (gs *Groups) RenewRetries(o *op.Op) {
 	g, _ := gs.view.Group(o.Group)
-	if !g.Shared || len(gs.view.AllDeclared(g.Topic, "")) == 0 {
+	if !g.Shared || len(gs.view.Declarations().All(g.Topic, "")) == 0 {
 		return
 	}
 	rec, ok, _ := gs.host.Record(g.Topic, o.Partition, o.Sequence)
-	if _, isDeclared := gs.view.TaskOptions(g.Topic, rec.Headers); !ok || !isDeclared {
+	if _, isDeclared := gs.view.Declarations().TaskOptions(g.Topic, rec.Headers); !ok || !isDeclared {
 		return
 	}
-	if now := gs.view.Retries(g.Topic, rec.Headers); now != gs.view.LeaseRetries(o.Group, o.Partition, o.Sequence) {
+	if now := gs.view.Declarations().Retries(g.Topic, rec.Headers); now != gs.view.Declarations().LeaseRetries(o.Group, o.Partition, o.Sequence) {
 		o.SetRetries(uint64(now))
 	}
 }

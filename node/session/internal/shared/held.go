@@ -7,7 +7,7 @@ import "github.com/mortarmq/mortarmq/node/op"
 // "". The text keeps the client from concluding that the queue is empty.
 func (d *dispatch) heldBy() string {
 	view, id := d.gs.view, d.group.id
-	limits := view.Limits(id, d.now)
+	limits := view.Budgets().Limits(id, d.now)
 	if limits.Paused {
 		return "paused"
 	}

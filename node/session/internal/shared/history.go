@@ -35,7 +35,7 @@ func (d *dispatch) noteStart(r *receive, s *scan, rec *format.Record) {
 		waited = int64(d.now) - int64(earlier.Due)
 	}
 	start := history.Start{Task: joboption.Task.In(rec.Headers), Waited: uint64(max(0, waited))}
-	if !gs.view.HistoryHasJob(d.state.Topic, job, rec.Timestamp, uint64(max(0, wall-repeatAfterMillis))) {
+	if !gs.view.History().HasJob(d.state.Topic, job, rec.Timestamp, uint64(max(0, wall-repeatAfterMillis))) {
 		start.HasJob = true
 		start.Job = history.Job{Published: rec.Timestamp, Priority: rec.Priority, Key: rec.Key}
 		start.Job.SetContent(rec.Headers, rec.Value)
@@ -79,7 +79,7 @@ func (d *dispatch) addStart(r *receive, start history.Start) {
 // firstDue returns when a job could first have started, in Unix ms.
 func (gs *Groups) firstDue(topic op.TopicID, part op.PartitionID, rec *format.Record) int64 {
 	due := int64(rec.Timestamp)
-	if at, wasDelayed := gs.view.CameDue(topic, part, rec.Sequence); wasDelayed {
+	if at, wasDelayed := gs.view.Delays().CameDue(topic, part, rec.Sequence); wasDelayed {
 		due = max(due, int64(gs.host.Wall())+at-int64(gs.host.LogTime()))
 	}
 	return due
@@ -89,7 +89,7 @@ func (gs *Groups) firstDue(topic op.TopicID, part op.PartitionID, rec *format.Re
 // has the run's log output, and the error text in rejection, if any. It is nil
 // if the group keeps no history.
 func (gs *Groups) Report(group op.GroupID, delivery op.DeliveryID, rejection []byte) []byte {
-	if !gs.view.KeepsHistory(group) {
+	if !gs.view.History().Keeps(group) {
 		return nil
 	}
 	report := history.Report{Error: rejection, Log: gs.Activity.Logs.Of(delivery)}.Append(nil)

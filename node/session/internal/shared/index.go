@@ -144,7 +144,7 @@ func (d *dispatch) indexLoneJobs(s *scan) {
 		// A job that is not due would occupy the full index until then. So
 		// defer it instead, which takes no entry for its key and is limited by
 		// max_delayed.
-		if delayed, _ := d.gs.view.NotDue(d.state.Topic, s.part, seq, d.now, 1); isFull && delayed > 0 {
+		if delayed, _ := d.gs.view.Delays().NotDue(d.state.Topic, s.part, seq, d.now, 1); isFull && delayed > 0 {
 			if s.view.DelayHoldsKey() || d.gs.host.DeferRoom() <= d.defers {
 				return
 			}

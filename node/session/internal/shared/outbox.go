@@ -167,7 +167,7 @@ func (rr *Receiver) send(r *receive) bool {
 		// An erasure may have begun since the lease. The job's stamp would
 		// follow that erasure, so its publishes would stay.
 		tags := gs.view.Label(op.Origin{Group: id, Partition: j.part, Sequence: j.seq}).OwnerTags
-		if gs.view.Removing() > 0 && gs.view.Doomed(r.Topic, j.part, j.seq, tags.Own, tags.Root) != 0 {
+		if gs.view.Erasures().Removing() > 0 && gs.view.Erasures().Doomed(r.Topic, j.part, j.seq, tags.Own, tags.Root) != 0 {
 			continue
 		}
 		rec, ok, pending := gs.host.Record(r.Topic, j.part, j.seq)

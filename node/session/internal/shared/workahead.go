@@ -34,7 +34,7 @@ func (gs *Groups) mayWait(id op.GroupID, job *machine.DeliveryView, attempts uin
 	}
 	// A limit counts a job from its lease on, so a limited job should start as
 	// soon as it is leased.
-	return !gs.view.IsLimited(id, rec.Key)
+	return !gs.view.Budgets().IsLimited(id, rec.Key)
 }
 
 // mayWaitPlanned reports whether a job that is not leased yet may be
@@ -43,7 +43,7 @@ func (gs *Groups) mayWait(id op.GroupID, job *machine.DeliveryView, attempts uin
 func (d *dispatch) mayWaitPlanned(s *scan, seq op.Sequence, rec *format.Record) bool {
 	job, _ := s.view.Delivery(seq)
 	known := d.gs.view.MaxAttempts(d.group.id, s.part, seq)
-	attempts := d.gs.view.Retries(d.state.Topic, rec.Headers).Attempts(uint64(known))
+	attempts := d.gs.view.Declarations().Retries(d.state.Topic, rec.Headers).Attempts(uint64(known))
 	return d.gs.mayWait(d.group.id, &job, uint16(attempts), rec)
 }
 
