@@ -68,6 +68,12 @@ func (o *backupOptions) keepFor(isStore bool) (time.Duration, error) {
 	return age, nil
 }
 
+var backupCommand = command{name: "backup", args: "DIR", summary: "back up a running broker into DIR, incrementally if DIR has a backup",
+	run: withAdmin(takeBackup), flags: backupFlags, columns: backupColumns,
+	details: "The backup has everything that was acknowledged before it began. kept_bytes counts the data that was already in DIR.\n" +
+		"DIR may be s3://BUCKET/PREFIX, which keeps many backups. restore and verify accept such a URL too.\n" +
+		"End the URL with ?sse=AES256, ?sse=aws:kms or ?sse-kms-key-id=KEY to ask for encryption."}
+
 func takeBackup(ctx context.Context, c *call, a *admin.Client) error {
 	o := c.values.(*backupOptions)
 	rate, err := config.ParseSize(o.rate)

@@ -145,6 +145,9 @@ func (o *backupChoice) find(ctx context.Context, c *call) ([]chosenBackups, erro
 	return found, nil
 }
 
+var backupsListCommand = command{name: "backups list", args: "URL", summary: "list the backups in s3://BUCKET/PREFIX",
+	run: listBackups, flags: backupChoiceFlags, offline: true, columns: columnList("timeline time op bytes")}
+
 func listBackups(ctx context.Context, c *call) error {
 	found, err := c.values.(*backupChoice).find(ctx, c)
 	if err != nil {

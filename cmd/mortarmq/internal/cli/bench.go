@@ -82,6 +82,10 @@ func (o *benchOptions) parse() ([]bench.Load, error) {
 	return loads, nil
 }
 
+var benchCommand = command{name: "bench", summary: "measure durable publishing and compare it with the device's limit", run: runBench, flags: benchFlags,
+	columns: columnList("connections in_flight per_second per_second_min per_second_max p50_us p99_us p999_us ratio ratio_min ratio_max"),
+	details: "With --consume: " + strings.Join(consumeColumns, ", ") + ".\nWith --queue: " + strings.Join(queueColumns, ", ") + "."}
+
 // runBench measures every load several times and prints the medians with their
 // range.
 func runBench(ctx context.Context, c *call) error {

@@ -3,12 +3,17 @@ package cli
 import (
 	"context"
 	"strconv"
+	"strings"
 
 	"github.com/spf13/pflag"
 
 	"github.com/mortarmq/mortarmq/client/admin"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
+
+var brokerStatusCommand = command{name: "broker status", summary: "show the broker's state", run: withAdmin(brokerStatus), flags: brokerStatusFlags,
+	columns: columnList("node_id uptime_s connections version lineage"),
+	details: "With --peers: " + strings.Join(peerColumns, ", ") + "."}
 
 func brokerStatus(ctx context.Context, c *call, a *admin.Client) error {
 	b, err := a.Broker(ctx)
@@ -47,6 +52,9 @@ func brokerStatus(ctx context.Context, c *call, a *admin.Client) error {
 	return nil
 }
 
+var leaderGetCommand = command{name: "leader get", summary: "show the leader",
+	run: withAdmin(leaderGet), columns: columnList("leader_id leader_epoch quorum_state")}
+
 func leaderGet(ctx context.Context, c *call, a *admin.Client) error {
 	l, err := a.Leader(ctx)
 	if err != nil {
@@ -60,6 +68,9 @@ func leaderGet(ctx context.Context, c *call, a *admin.Client) error {
 func leaderTransferFlags(f *pflag.FlagSet, c *call) {
 	c.values = f.String("to", "", "id of the new leader; by default any follower that has caught up")
 }
+
+var leaderTransferCommand = command{name: "leader transfer", args: "[--to NODE]", summary: "transfer leadership to a follower",
+	run: withAdmin(leaderTransfer), flags: leaderTransferFlags, columns: columnList("leader_id leader_epoch")}
 
 func leaderTransfer(ctx context.Context, c *call, a *admin.Client) error {
 	to := *c.values.(*string)
@@ -98,6 +109,10 @@ func cellOf[T any](v *T) any {
 	}
 	return *v
 }
+
+var signingKeyRotateCommand = command{name: "signing-key rotate", summary: "revoke all signed URLs of streams",
+	run: withAdmin(signingKeyRotate), destructive: true, columns: columnList("number"),
+	details: "It generates a new signing key, and disconnects the readers of the old URLs. number counts the keys so far."}
 
 func signingKeyRotate(ctx context.Context, c *call, a *admin.Client) error {
 	if err := c.confirm(ctx, "End all signed addresses of the broker at %s?", c.admin); err != nil {

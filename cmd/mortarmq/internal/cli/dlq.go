@@ -92,6 +92,10 @@ func (c *call) eachDeadLetter(ctx context.Context, a *admin.Client, query admin.
 	}
 }
 
+// deadLetterColumns are the first columns of dlq list and of dlq show. Do not
+// add to them: a new column goes at the end of each command's own list.
+const deadLetterColumns = "partition sequence source_partition source_sequence group attempts reason time state text"
+
 // deadLetterCells returns the cells of a row of dlq list.
 func deadLetterCells(d *api.DeadLetter) []any {
 	return []any{d.Partition, d.Sequence, d.SourcePartition, d.SourceSequence, groupCell(d.Group), d.Attempts, d.Reason, d.Time, d.State, textCell(d.Text)}
@@ -157,6 +161,10 @@ func letterOptions(d *api.DeadLetter) (columns []string, cells []any) {
 	return columns, cells
 }
 
+var dlqListCommand = command{name: "dlq list", args: "TOPIC", summary: "list dead letters with reason and origin",
+	run: withAdmin(dlqList), flags: dlqListFlags, columns: columnList(deadLetterColumns + " source_topic redrive_to"),
+	details: redriveToHelp}
+
 func dlqList(ctx context.Context, c *call, a *admin.Client) error {
 	o := c.values.(*dlqOptions)
 	t := c.deadLetterTable()
@@ -176,6 +184,11 @@ func dlqList(ctx context.Context, c *call, a *admin.Client) error {
 	}
 	return t.print()
 }
+
+var dlqShowCommand = command{name: "dlq show", args: "TOPIC", summary: "show dead letters with key and value",
+	run: withAdmin(dlqShow), flags: dlqShowFlags,
+	columns: columnList(deadLetterColumns + " producer_id producer_seq key value headers source_topic redrive_to priority task"),
+	details: redriveToHelp}
 
 // dlqShow prints the columns of dlq list and then producer, key and value.
 func dlqShow(ctx context.Context, c *call, a *admin.Client) error {
@@ -353,6 +366,9 @@ func (o *selectOptions) describe(ofQueue bool) string {
 	return text + " in " + partitionsText(o.Partitions)
 }
 
+var dlqRedriveCommand = command{name: "dlq redrive", args: "TOPIC", summary: "publish each dead letter back to its topic, once",
+	run: withAdmin(dlqRedrive), flags: dlqRedriveFlags, columns: columnList("redriven skipped")}
+
 func dlqRedrive(ctx context.Context, c *call, a *admin.Client) error {
 	o := c.values.(*selectOptions)
 	if o.onlyFailedGroup && (o.to != "" || o.allGroups) {
@@ -382,6 +398,9 @@ func dlqRedrive(ctx context.Context, c *call, a *admin.Client) error {
 	t.row(r.Redriven, r.Skipped)
 	return t.print()
 }
+
+var dlqPurgeCommand = command{name: "dlq purge", args: "TOPIC", summary: "discard the dead letters",
+	run: withAdmin(dlqPurge), flags: selectFlags, destructive: true, columns: columnList("purged")}
 
 func dlqPurge(ctx context.Context, c *call, a *admin.Client) error {
 	o := c.values.(*selectOptions)

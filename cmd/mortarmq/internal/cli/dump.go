@@ -34,6 +34,9 @@ func dumpFlags(f *pflag.FlagSet, c *call) {
 	f.StringVar(&o.topic, "topic", "", "with --messages: only this topic, by name or else by id, in lines that pub --ndjson reads")
 }
 
+var dumpCommand = command{name: "dump", args: "FILE", summary: "print a file of the data directory as text",
+	run: dumpFile, flags: dumpFlags, offline: true}
+
 // dumpFile prints a file of a data directory as text.
 func dumpFile(ctx context.Context, c *call) error {
 	path := c.args[0]

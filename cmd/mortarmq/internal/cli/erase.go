@@ -73,6 +73,14 @@ func eraseFlags(f *pflag.FlagSet, c *call) {
 	f.StringVar(&o.ID, "id", "", "32 hexadecimal digits that make the command safe to repeat; random by default")
 }
 
+var eraseCommand = command{name: "erase", args: "[QUEUE JOB | --key K TOPIC...]",
+	summary: "erase a job, or everything that belongs to a key, from all files",
+	run:     withAdmin(erase), flags: eraseFlags, destructive: true, columns: erasureColumns,
+	details: "With --dry-run: topic and the counts.\nA key needs its topics, or --all. Without a terminal, the command needs --yes.\n" +
+		"--keys-file replaces --key. Each row then begins with the key's line, and its state may be rejected.\n" +
+		"It does not find a mention in another key's job, or a job that was published without a key from outside the key's handlers.\n" +
+		"state is removing, then removed when no route returns the content, and complete when no file of any node has it."}
+
 func erase(ctx context.Context, c *call, a *admin.Client) error {
 	o := c.values.(*eraseOptions)
 	if len(o.keysFiles) > 0 {
@@ -153,6 +161,9 @@ func planWarnings(plan *api.ErasurePlan) (notes []string) {
 	return notes
 }
 
+var erasuresShowCommand = command{name: "erasures show", args: "ID", summary: "show an erasure, and what it waits for",
+	run: withAdmin(erasuresShow), flags: erasureWaitFlag, columns: erasureColumns}
+
 func erasuresShow(ctx context.Context, c *call, a *admin.Client) error {
 	e, err := a.Erasure(ctx, c.args[0])
 	if err != nil {
@@ -203,6 +214,10 @@ func isOutage(err error) bool {
 	info, _ := code.Info()
 	return !isRefused || code == wire.CodeInternal || info.Retry == wire.RetryLeader || info.Retry == wire.RetryBackoff
 }
+
+var erasuresListCommand = command{name: "erasures list", summary: "list the erasures, the oldest first",
+	run: withAdmin(erasuresList), columns: erasureColumns,
+	details: "topics is > for all topics. --json prints a list that restore --erasures-file reads."}
 
 func erasuresList(ctx context.Context, c *call, a *admin.Client) error {
 	list, err := a.Erasures(ctx)

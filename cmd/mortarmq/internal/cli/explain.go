@@ -20,6 +20,9 @@ func explainFlags(f *pflag.FlagSet, c *call) {
 	f.BoolVar(&c.ofQueue, "queue", false, "explain only the default group")
 }
 
+var explainCommand = command{name: "explain", args: "TOPIC PARTITION [--group G]", summary: "explain what blocks a partition",
+	run: withAdmin(explain), flags: explainFlags, columns: columnList("key value")}
+
 // explain prints one key and its value per line. The lines of each group begin
 // with the group's name.
 func explain(ctx context.Context, c *call, a *admin.Client) error {

@@ -33,6 +33,11 @@ func groupsCreateFlags(f *pflag.FlagSet, c *call) {
 	f.StringArrayVar(&o.set, "set", nil, "a setting as `KEY=VALUE`, see groups set; may be repeated")
 }
 
+var groupsCreateCommand = command{name: "groups create", args: "G --topic T", summary: "create a shared group, which gets every message of a topic",
+	run: withAdmin(groupsCreate), flags: groupsCreateFlags, columns: columnList("result lag"),
+	details: "result is created or existed. lag is the number of stored messages that the group has yet to handle.\n" +
+		"A group that exists keeps its position, and gets the settings of --set."}
+
 func groupsCreate(ctx context.Context, c *call, a *admin.Client) error {
 	o := c.values.(*groupsCreateOptions)
 	if o.topic == "" {
@@ -66,6 +71,13 @@ func groupsListFlags(f *pflag.FlagSet, c *call) {
 	f.StringVar(&o.topic, "topic", "", "only the groups that read this topic")
 }
 
+var groupsListCommand = command{name: "groups list", args: "[--topic T]", summary: "list consumer groups",
+	run: withAdmin(groupsList), flags: groupsListFlags,
+	columns: columnList("group topic lag state kind ready in_flight delayed dead blocked retrying suspended"),
+	details: "kind is partitioned, shared, or queue for the default group of a queue, which is shown as -.\n" +
+		"state is stable, rebalancing, empty or held for a partitioned group, and otherwise active, idle or paused.\n" +
+		"dead counts all messages that the group has dead-lettered, including redriven ones."}
+
 func groupsList(ctx context.Context, c *call, a *admin.Client) error {
 	list, err := a.Groups(ctx, c.values.(*groupsListOptions).topic)
 	if err != nil {
@@ -83,6 +95,12 @@ func groupsDescribeFlags(f *pflag.FlagSet, c *call) {
 	c.values = f.Bool("settings", false, "show the group's settings instead")
 	queueFlag(f, c)
 }
+
+var groupsDescribeCommand = command{name: "groups describe", args: "G", summary: "show who owns each partition of a group, and its lag",
+	run: withAdmin(groupsDescribe), flags: groupsDescribeFlags,
+	columns: columnList("member assignment_epoch ownership_epoch lag partition oldest_delivery_ms ready in_flight delayed blocked lost"),
+	details: "One line per partition. member is 0 if the partition has no owner.\nThen one line, with partition -1, for each member without a partition.\n" +
+		"lost counts the messages that retention_force or a purge has dropped before the group had settled them."}
 
 // groupsDescribe prints one line per partition. member is 0 for a partition
 // without an owner. Then it prints a line for each member without a partition.
@@ -115,6 +133,12 @@ func groupsResetFlags(f *pflag.FlagSet, c *call) {
 	f.BoolVar(&o.DiscardWorkflows, "discard-workflows", false, "reset even if workflows lose their saved steps, and their children are cancelled")
 	queueFlag(f, c)
 }
+
+var groupsResetCommand = command{name: "groups reset", args: "G --to earliest|latest|SEQ|TIME",
+	summary: "set the position (offset) of a group that has no members",
+	run:     withAdmin(groupsReset), flags: groupsResetFlags, destructive: true, columns: columnList("partition sequence skipped"),
+	details: "sequence is the next message to be delivered. skipped counts the unsettled messages that the group will not receive.\n" +
+		"A reset to a time also keeps older messages that were not due then."}
 
 // groupsReset prints for each partition the sequence that is delivered next.
 func groupsReset(ctx context.Context, c *call, a *admin.Client) error {
@@ -157,6 +181,11 @@ func (c *call) warnBeforeReset(ctx context.Context, a *admin.Client, o admin.Res
 	return r.Warning
 }
 
+var groupsDeleteCommand = command{name: "groups delete", args: "G", summary: "delete a group that has no members",
+	run: withAdmin(groupsDelete), flags: queueFlag, destructive: true, columns: columnList("result"),
+	details: "The default group of a queue must have no unfinished jobs: let workers finish them, or purge the queue first.\n" +
+		"Without a terminal, a subscriber that has unfinished events needs --yes."}
+
 func groupsDelete(ctx context.Context, c *call, a *admin.Client) error {
 	if err := c.confirm(ctx, "Delete %s at %s and its position?", c.groupText(), c.admin); err != nil {
 		return err
@@ -183,6 +212,10 @@ func refuseUnhandled(ctx context.Context, a *admin.Client, group string) error {
 	}
 	return err
 }
+
+var groupsPurgeCommand = command{name: "groups purge", args: "G", summary: "drop a group's unsettled messages; consumers may keep running",
+	run: withAdmin(groupsPurge), flags: queueFlag, destructive: true, columns: columnList("purged"),
+	details: "Messages in flight and delayed ones are dropped too. Other groups of the topic keep their messages."}
 
 func groupsPurge(ctx context.Context, c *call, a *admin.Client) error {
 	if err := c.confirm(ctx, "Drop all messages that %s at %s has not settled, also those in flight and delayed?", c.groupText(), c.admin); err != nil {
@@ -230,11 +263,17 @@ func groupsKeysFlags(f *pflag.FlagSet, c *call) {
 	queueFlag(f, c)
 }
 
+var topicsKeysCommand = command{name: "topics keys", args: "NAME", summary: "list the keys of a queue that have the most waiting jobs",
+	run: withAdmin(topicsKeys), flags: topicsKeysFlags, columns: keyColumns, details: keysHelp}
+
 // topicsKeys implements topics keys, which is the same as groups keys --queue.
 func topicsKeys(ctx context.Context, c *call, a *admin.Client) error {
 	c.ofQueue = true
 	return groupsKeys(ctx, c, a)
 }
+
+var groupsKeysCommand = command{name: "groups keys", args: "G", summary: "list the keys of a shared group that have the most waiting jobs",
+	run: withAdmin(groupsKeys), flags: groupsKeysFlags, columns: keyColumns, details: keysHelp}
 
 func groupsKeys(ctx context.Context, c *call, a *admin.Client) error {
 	most := *c.values.(*int)
@@ -265,6 +304,9 @@ const workersHelp = "A failover resets the counts. A worker is no longer listed 
 	"gone means that the worker has neither asked for a job nor held one for five seconds.\n" +
 	"The worker - stands for all callers of HTTP and SQS without a name."
 
+var groupsWorkersCommand = command{name: "groups workers", args: "G", summary: "list the workers of a shared group",
+	run: withAdmin(groupsWorkers), flags: queueFlag, columns: workerColumns, details: workersHelp}
+
 func groupsWorkers(ctx context.Context, c *call, a *admin.Client) error {
 	list, err := a.Workers(ctx, c.group())
 	if err != nil {
@@ -279,6 +321,9 @@ func groupsWorkers(ctx context.Context, c *call, a *admin.Client) error {
 	}
 	return t.print()
 }
+
+var topicsWorkersCommand = command{name: "topics workers", args: "NAME", summary: "list the workers of a queue", run: withAdmin(topicsWorkers),
+	columns: workerColumns, details: workersHelp}
 
 // topicsWorkers implements topics workers, which is the same as groups workers
 // --queue.

@@ -78,6 +78,12 @@ func jobsListFlags(f *pflag.FlagSet, c *call) {
 	f.Func("limit", "maximum `number` of jobs", setPositive(&c.values.(*jobsOptions).limit))
 }
 
+var jobsShowCommand = command{name: "jobs show", args: "QUEUE [JOB]", summary: "show the state of a job, and its last error",
+	run: withAdmin(jobsShow), flags: withNameFlag(jobFlags), columns: jobFactColumns,
+	details: "state is delayed, ready, blocked, running, retrying, suspended, held (a diverged workflow), done, dead, cancelled or forgotten.\n" +
+		"Each line of the error has a row, and so has each step of a workflow.\n" +
+		"With the setting history_ms each run has a row too, followed by its log and its error."}
+
 // jobsShow implements jobs show. It prints the details of one job, one field
 // per line.
 func jobsShow(ctx context.Context, c *call, a *admin.Client) error {
@@ -209,6 +215,11 @@ func shortError(text string) string {
 	return string(line)
 }
 
+var jobsListCommand = command{name: "jobs list", args: "QUEUE [--state S]", summary: "list the jobs of a queue",
+	run: withAdmin(jobsList), flags: jobsListFlags,
+	columns: columnList("job state attempts priority key published due worker error name task progress"),
+	details: "error is a summary of the job's last error."}
+
 func jobsList(ctx context.Context, c *call, a *admin.Client) error {
 	o := c.values.(*jobsOptions)
 	t, all := c.table(), api.Jobs{Items: []api.Job{}}
@@ -250,6 +261,10 @@ func addJobRows(t *table, jobs []api.Job) error {
 	return t.stream()
 }
 
+var jobsFinishedCommand = command{name: "jobs finished", args: "QUEUE", summary: "list the last 100 jobs that have run and ended",
+	run: withAdmin(jobsFinished), flags: jobFlags, columns: columnList("job state task attempts ended wait_ms run_ms worker preview"),
+	details: "wait_ms is the latency from due time to first start, and run_ms is the duration of the last attempt.\nA failover empties the list."}
+
 func jobsFinished(ctx context.Context, c *call, a *admin.Client) error {
 	list, err := a.FinishedJobs(ctx, c.args[0], c.values.(*jobsOptions).Group)
 	if err != nil {
@@ -264,6 +279,10 @@ func jobsFinished(ctx context.Context, c *call, a *admin.Client) error {
 	}
 	return t.print()
 }
+
+var jobsTasksCommand = command{name: "jobs tasks", args: "QUEUE", summary: "show successes, failures and run times of each task",
+	run: withAdmin(jobsTasks), flags: jobFlags, columns: columnList("task successes failures per_minute run_mean_ms run_p95_ms run_max_ms"),
+	details: "It counts attempts, not jobs. A failover resets the counts."}
 
 func jobsTasks(ctx context.Context, c *call, a *admin.Client) error {
 	list, err := a.Tasks(ctx, c.args[0], c.values.(*jobsOptions).Group)
@@ -288,6 +307,13 @@ func (c *call) selectsMany() bool {
 }
 
 var errOneOrMany = usagef("name one job, by its id or with --name, or select many with --state, --key, --task, --error or another filter")
+
+var jobsCancelCommand = command{name: "jobs cancel", args: "QUEUE [JOB]", summary: "cancel a job, or all matching jobs",
+	run: withAdmin(jobsCancel), flags: jobsChangeFlags("delayed, ready, blocked, running, retrying, suspended, diverged (held), or dead for workflows"),
+	destructive: true, columns: changedJobColumns,
+	details: "With filters: changed.\nThe worker of a running job is told to stop it.\n" +
+		"Each job starts its on_cancel hook, if it has one. A purge does not start hooks.\n" +
+		"If the job has already ended, the command exits with 0, and has no effect unless the job is a dead workflow."}
 
 func jobsCancel(ctx context.Context, c *call, a *admin.Client) error {
 	o := c.values.(*jobsOptions)
@@ -333,6 +359,11 @@ func yesFlag(f *pflag.FlagSet, c *call) {
 func includeCaughtFlag(f *pflag.FlagSet, isOn *bool) {
 	f.BoolVar(isOn, "include-caught", false, "also run the dead children whose failure a parent has caught, and whose work it may have undone")
 }
+
+var jobsRetryCommand = command{name: "jobs retry", args: "QUEUE [JOB]", summary: "run a delayed, retrying or dead job now, or all matching jobs",
+	run: withAdmin(jobsRetry), flags: jobsRetryFlags, columns: changedJobColumns,
+	details: "With filters: changed.\nWithout --state, a retry by error, text, worker or version selects retrying and dead jobs.\n" +
+		"A dead job is published again, and successor is its new id. The exit status is 4 if the job has ended and has no successor."}
 
 func jobsRetry(ctx context.Context, c *call, a *admin.Client) error {
 	if o := c.values.(*jobsOptions); o.SkipFailed && len(c.args) < 2 && o.State != api.JobDead {

@@ -24,6 +24,11 @@ func jobsFollowFlags(f *pflag.FlagSet, c *call) {
 	f.StringVar(&o.after, "after", "", "begin after the event with this `cursor`, which --json prints")
 }
 
+var jobsFollowCommand = command{name: "jobs follow", args: "QUEUE [JOB]", summary: "print a job's stream until the job ends",
+	run: jobsFollow, flags: jobsFollowFlags, columns: columnList("type cursor span step child index key value state"), columnsFlag: "--json",
+	details: "String chunks are concatenated, and any other chunk gets its own line. Resets, gaps and the status go to standard error.\n" +
+		"--json prints each event as a line. The exit status is 1 if the stream ends in any state other than done. It uses --addr."}
+
 func jobsFollow(ctx context.Context, c *call) error {
 	o := c.values.(*jobFollowOptions)
 	queue, id := c.args[0], strings.Join(c.args[1:], "")

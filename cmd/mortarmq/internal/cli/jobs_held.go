@@ -15,6 +15,12 @@ import (
 const proceedWarning = "A job that proceeds gives up its open waits, such as one for an approval, even if the answer has come. " +
 	"It takes whatever path the new code takes, and a step that was renamed runs again."
 
+var jobsProceedCommand = command{name: "jobs proceed", args: "QUEUE [JOB]",
+	summary: "let a diverged workflow, or all matching ones, continue under the new code",
+	run:     withAdmin(jobsProceed), flags: jobsChangeFlags("diverged (held)"), destructive: true, columns: changedJobColumns,
+	details: "With filters: changed.\nEach job abandons its open waits, and a step that was renamed runs again.\n" +
+		"A rollback or a patch resumes diverged jobs without these effects."}
+
 func jobsProceed(ctx context.Context, c *call, a *admin.Client) error {
 	o := c.values.(*jobsOptions)
 	if c.selectsMany() {
@@ -48,6 +54,10 @@ func jobsProceed(ctx context.Context, c *call, a *admin.Client) error {
 	}
 	return c.printChanged(&j)
 }
+
+var jobsWakeCommand = command{name: "jobs wake", args: "QUEUE [JOB]", summary: "replay a sleeping or diverged workflow now, or all matching ones",
+	run: withAdmin(jobsWake), flags: jobsChangeFlags("suspended or diverged (held)"), columns: changedJobColumns,
+	details: "With filters: changed.\nIts waits stay open. If its code no longer matches its saved steps, it diverges, and jobs proceed can move it on."}
 
 func jobsWake(ctx context.Context, c *call, a *admin.Client) error {
 	if c.selectsMany() {

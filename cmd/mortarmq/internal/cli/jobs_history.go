@@ -44,6 +44,10 @@ func jobsSearchFlags(f *pflag.FlagSet, c *call) {
 	f.Func("limit", "maximum `number` of jobs (default 100)", setPositive(&o.limit))
 }
 
+var jobsSearchCommand = command{name: "jobs search", args: "[QUEUE]", summary: "search unfinished and finished jobs, newest first",
+	run: withAdmin(jobsSearch), flags: jobsSearchFlags, columns: columnList("queue job state task attempts published ended worker preview error"),
+	details: "Without QUEUE it searches all queues that you may read.\nDone jobs are found only in queues with the setting history_ms."}
+
 func jobsSearch(ctx context.Context, c *call, a *admin.Client) error {
 	found, err := c.searchJobs(ctx, a)
 	c.showProgress("")
@@ -193,6 +197,11 @@ func jobsRerunFlags(f *pflag.FlagSet, c *call) {
 	o.addCountFlags(f)
 }
 
+var jobsRerunCommand = command{name: "jobs rerun", args: "QUEUE [JOB]", summary: "run a finished job, or all matching jobs, again as new jobs",
+	run: withAdmin(jobsRerun), flags: jobsRerunFlags, columns: columnList("job"),
+	details: "With filters: changed.\nFilters work as in jobs search. You must confirm the number of jobs, or pass it as --count.\n" +
+		"A workflow that has restarted is rerun with its original arguments."}
+
 func jobsRerun(ctx context.Context, c *call, a *admin.Client) error {
 	switch o := c.values.(*jobsOptions); {
 	case o.Group != "":
@@ -219,6 +228,11 @@ func jobsTrendFlags(f *pflag.FlagSet, c *call) {
 	f.Func("step", "a row for each `minute` or hour, instead of each version", setName(&o.Step))
 	takeWords(f, "step")
 }
+
+var jobsTrendCommand = command{name: "jobs trend", args: "QUEUE", summary: "show each task's statistics by version or over time",
+	run: withAdmin(jobsTrend), flags: jobsTrendFlags,
+	columns: columnList("task version since done failed wait_mean_ms run_mean_ms run_p95_ms run_max_ms"),
+	details: "It needs the setting history_ms. With --step, version lists the versions that first appeared in the row's interval."}
 
 func jobsTrend(ctx context.Context, c *call, a *admin.Client) (err error) {
 	o := c.values.(*admin.TaskHistoryOptions)

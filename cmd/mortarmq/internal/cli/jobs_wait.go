@@ -38,6 +38,10 @@ func jobsWaitFlags(f *pflag.FlagSet, c *call) {
 	f.BoolVar(&o.result, "result", false, "print only the job's result, byte for byte")
 }
 
+var jobsWaitCommand = command{name: "jobs wait", args: "QUEUE [JOB]", summary: "wait until a job has ended, and show it",
+	run: jobsWait, flags: jobsWaitFlags, columns: jobFactColumns,
+	details: "The exit status is 0 if the job is done, and otherwise 4. It uses --addr, and keeps waiting if the broker restarts."}
+
 // jobsWait implements jobs wait. It uses the client port, so that the wait
 // survives a restart of the broker and does not occupy one of the admin port's
 // few connections.

@@ -250,6 +250,10 @@ func signalValue(arg string, stdin io.Reader) (json.RawMessage, error) {
 	return value, nil
 }
 
+var jobsSignalCommand = command{name: "jobs signal", args: "QUEUE [JOB] SIGNAL [VALUE]", summary: "send a signal to a workflow",
+	run: withAdmin(jobsSignal), flags: jobsSignalFlags, columns: columnList("job deduplicated"),
+	details: "VALUE is JSON, or - to read it from standard input. The signal is kept until the job waits for it."}
+
 func jobsSignal(ctx context.Context, c *call, a *admin.Client) error {
 	o := c.values.(*jobsOptions)
 	id, rest := "", c.args[1:]
@@ -269,6 +273,9 @@ func jobsSignal(ctx context.Context, c *call, a *admin.Client) error {
 	return c.sendSignal(ctx, a, id, signal, client.JobOptions{Name: o.name})
 }
 
+var jobsQuestionsCommand = command{name: "jobs questions", args: "QUEUE JOB", summary: "list the open questions of a workflow",
+	run: withAdmin(jobsQuestions), columns: columnList("id name subject")}
+
 func jobsQuestions(ctx context.Context, c *call, a *admin.Client) error {
 	open, err := endpoint.Call(ctx, unexported.Of(a), endpoint.JobQuestions, endpoint.At(c.args[0], c.args[1]))
 	if err != nil {
@@ -283,6 +290,11 @@ func jobsQuestions(ctx context.Context, c *call, a *admin.Client) error {
 	}
 	return t.print()
 }
+
+var jobsAnswerCommand = command{name: "jobs answer", args: "QUEUE JOB QUESTION VALUE", summary: "answer a question of a workflow",
+	run: withAdmin(jobsAnswer), columns: columnList("job deduplicated"),
+	details: "QUESTION is an id from jobs questions. VALUE is JSON, or - to read it from standard input.\n" +
+		"The command fails if that question is closed, even if the job has asked again under the same name."}
 
 func jobsAnswer(ctx context.Context, c *call, a *admin.Client) error {
 	if c.args[2] == "" {

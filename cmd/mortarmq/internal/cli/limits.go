@@ -26,9 +26,17 @@ func (c *call) limitRef() admin.LimitRef {
 	return ref
 }
 
+var limitsShowCommand = command{name: "limits show", args: "QUEUE [KEY]", summary: "show the limits and the balance of a queue or a key",
+	run: withAdmin(limitsShow), flags: limitsFlags, columns: limitColumns, details: limitsHelp}
+
 func limitsShow(ctx context.Context, c *call, a *admin.Client) error {
 	return c.printLimit(a.Limit(ctx, c.limitRef()))
 }
+
+var limitsSetCommand = command{name: "limits set", args: "QUEUE KEY LIMIT=VALUE...", summary: "give a key its own rate, burst or concurrency",
+	run: withAdmin(limitsSet), flags: limitsFlags, columns: limitColumns,
+	details: "LIMIT is max_rate, max_burst or max_running. They replace all limits that the key had.\n" +
+		"If you leave a limit out, the queue's per-key limit applies. The value unlimited lifts a limit.\n" + limitsHelp}
 
 func limitsSet(ctx context.Context, c *call, a *admin.Client) error {
 	limits, err := parseChanges(c.args[2:], true)
@@ -38,21 +46,38 @@ func limitsSet(ctx context.Context, c *call, a *admin.Client) error {
 	return c.printLimit(a.SetLimit(ctx, c.limitRef(), limits))
 }
 
+var limitsRemoveCommand = command{name: "limits remove", args: "QUEUE KEY", summary: "remove a key's own limits, so that the queue's apply",
+	run: withAdmin(limitsRemove), flags: limitsFlags, columns: limitColumns, details: limitsHelp}
+
 func limitsRemove(ctx context.Context, c *call, a *admin.Client) error {
 	return c.printLimit(a.RemoveLimit(ctx, c.limitRef()))
 }
+
+var limitsPauseCommand = command{name: "limits pause", args: "QUEUE KEY", summary: "pause a key, so that none of its jobs starts",
+	run: withAdmin(limitsPause), flags: limitsFlags, columns: limitColumns,
+	details: "Its running jobs finish, and publishing continues. Only limits resume ends the pause.\n" + limitsHelp}
 
 func limitsPause(ctx context.Context, c *call, a *admin.Client) error {
 	return c.printLimit(a.PauseKey(ctx, c.limitRef()))
 }
 
+var limitsResumeCommand = command{name: "limits resume", args: "QUEUE KEY", summary: "resume a paused key", run: withAdmin(limitsResume),
+	flags: limitsFlags, columns: limitColumns, details: limitsHelp}
+
 func limitsResume(ctx context.Context, c *call, a *admin.Client) error {
 	return c.printLimit(a.ResumeKey(ctx, c.limitRef()))
 }
 
+var limitsClearDebtCommand = command{name: "limits clear-debt", args: "QUEUE [KEY]", summary: "forgive the debt of a queue or a key",
+	run: withAdmin(limitsClearDebt), flags: limitsFlags, columns: limitColumns,
+	details: "The balance becomes 0. Without KEY, it also forgives the debt of the jobs without a key.\n" + limitsHelp}
+
 func limitsClearDebt(ctx context.Context, c *call, a *admin.Client) error {
 	return c.printLimit(a.ClearDebt(ctx, c.limitRef()))
 }
+
+var limitsListCommand = command{name: "limits list", args: "QUEUE", summary: "list the keys that have their own limits, or are paused",
+	run: withAdmin(limitsList), flags: limitsFlags, columns: limitColumns, details: limitsHelp}
 
 func limitsList(ctx context.Context, c *call, a *admin.Client) error {
 	t, ref := c.table(), c.limitRef()
@@ -73,6 +98,10 @@ func limitsList(ctx context.Context, c *call, a *admin.Client) error {
 		}
 	}
 }
+
+var limitsBalancesCommand = command{name: "limits balances", args: "QUEUE", summary: "list the keys that have used the most of their budgets",
+	run: withAdmin(limitsBalances), flags: limitsFlags, columns: limitColumns,
+	details: "It lists up to 500 keys, beginning with the one whose bucket takes longest to refill.\n" + limitsHelp}
 
 func limitsBalances(ctx context.Context, c *call, a *admin.Client) error {
 	t, ref := c.table(), c.limitRef()

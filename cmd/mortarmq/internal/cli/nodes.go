@@ -12,6 +12,13 @@ import (
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
+var nodesListCommand = command{name: "nodes list", summary: "list the nodes of the cluster, with their roles and lags", run: withAdmin(nodesList),
+	columns: columnList("node_id role state lag_entries lag_ms addr client_addr problem config"),
+	details: "role is voter, standby or invited. state is leader, connected, learner or disconnected.\n" +
+		"A standby has everything that was acknowledged more than lag_ms ago.\n" +
+		"config is same, or lists the keys in which the node's users and settings differ from the leader's.\n" +
+		"A node that reaches no leader shows its own view, and only its own lag."}
+
 func nodesList(ctx context.Context, c *call, a *admin.Client) error {
 	nodes, err := a.Nodes(ctx)
 	if err != nil {
@@ -64,6 +71,10 @@ func nodesAddFlags(f *pflag.FlagSet, c *call) {
 	c.values = f.Bool("force", false, "add it even if restart_wait_ms is never; while it is down, no restarted node can rejoin")
 }
 
+var nodesAddCommand = command{name: "nodes add", args: "NODE", summary: "permit a node to join as a standby",
+	run: withAdmin(nodesAdd), flags: nodesAddFlags, columns: columnList("node_id role"),
+	details: "NODE is its node_id. Its role is invited until the leader has reached it."}
+
 func nodesAdd(ctx context.Context, c *call, a *admin.Client) error {
 	id, err := parseNodeID(c.args[0])
 	if err != nil {
@@ -81,6 +92,10 @@ func nodesAdd(ctx context.Context, c *call, a *admin.Client) error {
 	t.row(id, role)
 	return t.print()
 }
+
+var nodesRemoveCommand = command{name: "nodes remove", args: "NODE", summary: "remove a standby, or withdraw its permission to join",
+	run: withAdmin(nodesRemove), destructive: true, columns: columnList("result"),
+	details: "result is removed or not_found. The node keeps running, and keeps its data."}
 
 func nodesRemove(ctx context.Context, c *call, a *admin.Client) error {
 	id, err := parseNodeID(c.args[0])

@@ -57,6 +57,12 @@ func nodesScaleFlags(f *pflag.FlagSet, c *call) {
 	f.Var((*units.DurationFlag)(&s.timeout), "timeout", "give up after this long, such as 10m; 0 means no limit")
 }
 
+var nodesScaleCommand = command{name: "nodes scale", args: "STEP REPLICAS", summary: "make the voters follow a StatefulSet; the Helm chart runs it",
+	run: nodesScale, flags: nodesScaleFlags,
+	details: "The nodes 1 to REPLICAS become the voters. Each STEP waits until it is done, and can be repeated.\n" +
+		"prepare demotes the pods that will stop. invite permits new pods to join.\n" +
+		"finish promotes the new pods, and removes the stopped pods."}
+
 func nodesScale(ctx context.Context, c *call) error {
 	s := c.values.(*scaling)
 	name, replicas := keyword.Fold(c.args[0]), c.args[1]

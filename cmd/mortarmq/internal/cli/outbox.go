@@ -66,10 +66,16 @@ func withOutbox(run func(context.Context, *call, *outbox.Table) error) func(cont
 	}
 }
 
+var outboxSchemaCommand = command{name: "outbox schema", summary: "print the SQL that creates the outbox in PostgreSQL", run: outboxSchema, offline: true}
+
 func outboxSchema(_ context.Context, c *call) error {
 	_, err := io.WriteString(c.Stdout, outbox.Schema)
 	return err
 }
+
+var outboxRelayCommand = command{name: "outbox relay", summary: "publish each committed row of the outbox, and delete it",
+	run: withOutbox(outboxRelay), flags: outboxRelayFlags,
+	details: "A queue that does not exist is created. If you run several relays, only one is active.\nIt waits through outages of the broker and the database."}
 
 func outboxRelay(ctx context.Context, c *call, t *outbox.Table) error {
 	o := c.values.(*outboxOptions)
@@ -99,6 +105,10 @@ func outboxRelay(ctx context.Context, c *call, t *outbox.Table) error {
 	return err
 }
 
+var outboxStatusCommand = command{name: "outbox status", summary: "count the rows of the outbox, by queue",
+	run: withOutbox(outboxStatus), flags: outboxFlags, offline: true, columns: columnList("queue waiting parked oldest_ms error"),
+	details: "oldest_ms is the age of the oldest waiting row, and error is the error of the first parked row."}
+
 func outboxStatus(ctx context.Context, c *call, t *outbox.Table) error {
 	if err := t.CheckVisible(ctx); err != nil {
 		return err
@@ -120,6 +130,9 @@ func outboxStatus(ctx context.Context, c *call, t *outbox.Table) error {
 	}
 	return out.print()
 }
+
+var outboxRetryCommand = command{name: "outbox retry", summary: "release the parked rows of the outbox",
+	run: withOutbox(outboxRetry), flags: outboxRetryFlags, offline: true, columns: columnList("released")}
 
 func outboxRetry(ctx context.Context, c *call, t *outbox.Table) error {
 	released, err := t.Retry(ctx, c.values.(*outboxOptions).queue)

@@ -113,6 +113,9 @@ func (c *call) confirm(ctx context.Context, format string, args ...any) error {
 // asksFirst reports whether confirm asks the user.
 func (c *call) asksFirst() bool { return !c.yes && terminal.Is(c.Stdin) && terminal.Is(c.Stderr) }
 
+// messageColumns are the columns of sub and tail with --format tsv.
+var messageColumns = columnList("partition sequence attempt time producer_id producer_seq key value headers")
+
 // printer prints messages in one of the formats of sub and tail.
 type printer struct {
 	out     *bufio.Writer

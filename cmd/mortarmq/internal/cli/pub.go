@@ -110,6 +110,9 @@ func (o *pubOptions) validate() error {
 // to publishes in flight.
 const pubAnswerTimeout = time.Second
 
+var pubCommand = command{name: "pub", args: "TOPIC", summary: "publish each line of standard input", run: pub, flags: pubFlags,
+	columns: columnList("sent acknowledged deduplicated failed seconds")}
+
 // pub publishes the messages and prints a summary, also after an error or an
 // interrupt. It prints no summary if it fails before it has reached a broker.
 // After an interrupt it ends within two seconds, even if the input, the broker

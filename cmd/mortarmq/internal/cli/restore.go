@@ -44,6 +44,11 @@ func restoreFlags(f *pflag.FlagSet, c *call) {
 	f.Uint16Var(&o.NodeID, "node-id", 1, "node_id of the broker that will use DATA_DIR")
 }
 
+var restoreCommand = command{name: "restore", args: "DIR DATA_DIR", summary: "create a data directory from a backup",
+	run: restoreBackup, flags: restoreFlags, offline: true, columns: backupColumns[:3],
+	details: "DATA_DIR must be empty or missing, or hold an interrupted restore. It becomes the data directory of a single node.\n" +
+		"The broker repeats the erasures that the backup lacks, as far as a list beside the backup or --erasures-file has them."}
+
 func restoreBackup(ctx context.Context, c *call) error {
 	o := c.values.(*restoreOptions)
 	if o.NodeID < 1 || o.NodeID > 65534 {

@@ -56,6 +56,13 @@ func schedulesSetFlags(f *pflag.FlagSet, c *call) {
 // cronNickname matches @daily and the like.
 var cronNickname = regexp.MustCompile(`@\w+`)
 
+var schedulesSetCommand = command{name: "schedules set", args: "QUEUE NAME --cron LINE|--every TIME",
+	summary: "create or update a schedule, which publishes a periodic job",
+	run:     withAdmin(schedulesSet), flags: schedulesSetFlags, columns: columnList("result next"),
+	details: "result is created or existed. A queue that does not exist is created. What the flags leave out\n" +
+		"stays, unless they describe the job anew: with --task, or with --value if it has no task.\n" +
+		"If the schedule's timing is unchanged, it keeps its next run time. A paused schedule stays paused."}
+
 // schedulesSet creates or updates a schedule, and creates its queue if that is
 // missing. An invalid schedule never creates a queue, because the broker
 // validates the schedule before it looks for the queue.
@@ -147,6 +154,9 @@ func (o *scheduleOptions) keepUnnamed(ctx context.Context, a *admin.Client, queu
 	return nil
 }
 
+var schedulesPauseCommand = command{name: "schedules pause", args: "QUEUE NAME", summary: "pause a schedule, so that it publishes no jobs",
+	run: withAdmin(schedulesPause), columns: columnList("result next")}
+
 func schedulesPause(ctx context.Context, c *call, a *admin.Client) error {
 	s, err := a.PauseSchedule(ctx, c.args[0], c.args[1])
 	if err != nil {
@@ -154,6 +164,9 @@ func schedulesPause(ctx context.Context, c *call, a *admin.Client) error {
 	}
 	return c.printSchedule("paused", &s)
 }
+
+var schedulesResumeCommand = command{name: "schedules resume", args: "QUEUE NAME", summary: "resume a schedule at its next occurrence",
+	run: withAdmin(schedulesResume), columns: columnList("result next")}
 
 func schedulesResume(ctx context.Context, c *call, a *admin.Client) error {
 	s, err := a.ResumeSchedule(ctx, c.args[0], c.args[1])
@@ -209,6 +222,10 @@ func scheduleState(s *api.Schedule) string {
 	return "active"
 }
 
+var schedulesListCommand = command{name: "schedules list", args: "QUEUE", summary: "list the schedules of a queue", run: withAdmin(schedulesList),
+	columns: columnList("name cron tz every state next jobs skipped missed"),
+	details: "state is active or paused. Each past occurrence is counted in jobs, skipped or missed."}
+
 func schedulesList(ctx context.Context, c *call, a *admin.Client) error {
 	t := c.table()
 	for after := ""; ; {
@@ -228,6 +245,10 @@ func schedulesList(ctx context.Context, c *call, a *admin.Client) error {
 		}
 	}
 }
+
+var schedulesShowCommand = command{name: "schedules show", args: "QUEUE NAME", summary: "show a schedule, its next five runs and its last job",
+	run: withAdmin(schedulesShow), columns: columnList("key value"),
+	details: "--json prints one object."}
 
 func schedulesShow(ctx context.Context, c *call, a *admin.Client) error {
 	s, err := a.Schedule(ctx, c.args[0], c.args[1])
@@ -265,6 +286,10 @@ func schedulesShow(ctx context.Context, c *call, a *admin.Client) error {
 	return t.print()
 }
 
+var schedulesRunCommand = command{name: "schedules run", args: "QUEUE NAME", summary: "publish a schedule's job now", run: withAdmin(schedulesRun),
+	columns: columnList("result job"),
+	details: "result is published, or skipped if the schedule's last job has not ended."}
+
 func schedulesRun(ctx context.Context, c *call, a *admin.Client) error {
 	run, err := a.RunSchedule(ctx, c.args[0], c.args[1])
 	if err != nil {
@@ -283,6 +308,10 @@ func schedulesRun(ctx context.Context, c *call, a *admin.Client) error {
 	}
 	return t.print()
 }
+
+var schedulesDeleteCommand = command{name: "schedules delete", args: "QUEUE NAME", summary: "delete a schedule; its jobs stay",
+	run: withAdmin(schedulesDelete), destructive: true, columns: columnList("result"),
+	details: "result is deleted or not_found."}
 
 func schedulesDelete(ctx context.Context, c *call, a *admin.Client) error {
 	if err := c.confirm(ctx, "Delete the schedule %q of %q?", c.args[1], c.args[0]); err != nil {

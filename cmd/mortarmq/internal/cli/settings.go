@@ -55,6 +55,10 @@ func parseChanges(args []string, ofGroup bool) (admin.Changes, error) {
 	return changes, nil
 }
 
+var groupsSetCommand = command{name: "groups set", args: "G KEY=VALUE...", summary: "change settings of a group",
+	run: withAdmin(groupsSet), flags: queueFlag, columns: settingColumns,
+	details: settingsHelp(true)}
+
 func groupsSet(ctx context.Context, c *call, a *admin.Client) error {
 	changes, err := parseChanges(c.args[1:], true)
 	if err != nil {
@@ -125,17 +129,31 @@ const (
 	resumeHelp = "result is resumed, or paused if another pause applies: a topic and each of its groups are paused separately."
 )
 
+var topicsPauseCommand = command{name: "topics pause", args: "NAME", summary: "pause a queue, so that no job starts",
+	run: withAdmin(topicsPause), columns: columnList("result"),
+	details: pauseHelp}
+
 func topicsPause(ctx context.Context, c *call, a *admin.Client) error {
 	return c.printPause(a.Pause(ctx, c.args[0], ""))
 }
+
+var topicsResumeCommand = command{name: "topics resume", args: "NAME", summary: "resume a paused queue",
+	run: withAdmin(topicsResume), columns: columnList("result"),
+	details: resumeHelp}
 
 func topicsResume(ctx context.Context, c *call, a *admin.Client) error {
 	return c.printPause(a.Resume(ctx, c.args[0], ""))
 }
 
+var groupsPauseCommand = command{name: "groups pause", args: "G", summary: "pause a shared group, so that no job starts",
+	run: withAdmin(groupsPause), flags: queueFlag, columns: columnList("result"), details: pauseHelp}
+
 func groupsPause(ctx context.Context, c *call, a *admin.Client) error {
 	return c.printPause(a.PauseGroup(ctx, c.group()))
 }
+
+var groupsResumeCommand = command{name: "groups resume", args: "G", summary: "resume a paused group", run: withAdmin(groupsResume), flags: queueFlag,
+	columns: columnList("result"), details: resumeHelp}
 
 func groupsResume(ctx context.Context, c *call, a *admin.Client) error {
 	return c.printPause(a.ResumeGroup(ctx, c.group()))

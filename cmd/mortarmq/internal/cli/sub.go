@@ -97,6 +97,9 @@ type subscriber struct {
 
 var errCountReached = errors.New("the count is reached")
 
+var subCommand = command{name: "sub", args: "TOPIC --group G", summary: "consume: print messages and acknowledge them", run: sub, flags: subFlags,
+	columns: messageColumns, columnsFlag: "--format tsv"}
+
 // sub consumes until a flag ends it or it is interrupted. It acknowledges a
 // message after printing it.
 func sub(ctx context.Context, c *call) error {

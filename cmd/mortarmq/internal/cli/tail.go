@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"slices"
 	"strconv"
 	"time"
 
@@ -35,6 +36,11 @@ func tailFlags(f *pflag.FlagSet, c *call) {
 
 // tailPollInterval is the pause between two requests for new messages.
 const tailPollInterval = 200 * time.Millisecond
+
+var tailCommand = command{name: "tail", args: "TOPIC", summary: "print a topic's messages without a consumer group",
+	run: withAdmin(tail), flags: tailFlags, columns: append(slices.Clone(messageColumns), "job"), columnsFlag: "--format tsv",
+	details: "attempt is always 0, and absent from JSON, because tail is not a delivery.\n" +
+		"job is the id for jobs show and erase. Only queues and topics with subscribers have jobs."}
 
 // tail prints the messages of a topic, which it reads from the admin port. It
 // needs no group and settles nothing.

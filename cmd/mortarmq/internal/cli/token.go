@@ -14,6 +14,8 @@ import (
 	"github.com/mortarmq/mortarmq/wire"
 )
 
+var hashTokenCommand = command{name: "hash-token", summary: "print the digest line of a token read from standard input", run: hashToken, offline: true}
+
 // hashToken prints the digest of the token on standard input. It reads the
 // token as --token-file does.
 func hashToken(_ context.Context, c *call) error {
@@ -35,6 +37,9 @@ func hashToken(_ context.Context, c *call) error {
 	_, err = fmt.Fprintln(c.Stdout, hex.EncodeToString(sum[:]))
 	return err
 }
+
+var newTokenCommand = command{name: "new-token", args: "FILE", summary: "write a random token into a new file and print its digest",
+	run: newToken, offline: true}
 
 // newToken writes a random token into a new file that only its owner can read,
 // and prints the digest.

@@ -42,6 +42,10 @@ func topicsCreateFlags(f *pflag.FlagSet, c *call) {
 	f.StringArrayVar(&o.set, "set", nil, "a setting as `KEY=VALUE`, see topics set; may be repeated; uses the admin port")
 }
 
+var topicsCreateCommand = command{name: "topics create", args: "NAME", summary: "create a topic or a queue", run: topicsCreate, flags: topicsCreateFlags,
+	columns: columnList("result topic_id"),
+	details: "result is created or existed. Temporary errors are retried for 10 s."}
+
 func topicsCreate(ctx context.Context, c *call) error {
 	o := c.values.(*topicsOptions)
 	if o.partitions < 0 || o.partitions > wire.MaxPartitions {
@@ -119,6 +123,11 @@ func (c *call) printDeclared(created bool, number uint64) error {
 	return t.print()
 }
 
+var topicsDeleteCommand = command{name: "topics delete", args: "NAME", summary: "delete a topic, its dead letters and its groups",
+	run: topicsDelete, destructive: true, columns: columnList("result"),
+	details: "result is deleted or not_found. Temporary errors are retried for 10 s.\n" +
+		"Without a terminal, a queue that has unfinished jobs needs --yes."}
+
 func topicsDelete(ctx context.Context, c *call) error {
 	if err := c.confirm(ctx, "Delete topic %q at %s with its messages, dead letters and groups?", c.args[0], c.addrs); err != nil {
 		return err
@@ -162,6 +171,12 @@ func refuseUnfinished(ctx context.Context, cl *client.Client, topic string) erro
 	return nil
 }
 
+var topicsListCommand = command{name: "topics list", summary: "list topics", run: withAdmin(topicsList),
+	columns: columnList("name partitions state created_epoch kind ready in_flight delayed dead blocked retrying suspended"),
+	details: "state is active, paused, damaged or dlq_damaged. kind is log or queue.\n" +
+		"The job counts are for a queue's default group. delayed includes retrying and suspended.\n" +
+		"dead counts the dead letters that were not redriven or purged."}
+
 func topicsList(ctx context.Context, c *call, a *admin.Client) error {
 	list, err := a.Topics(ctx)
 	if err != nil {
@@ -180,6 +195,10 @@ func topicsList(ctx context.Context, c *call, a *admin.Client) error {
 	}
 	return t.print()
 }
+
+var topicsDescribeCommand = command{name: "topics describe", args: "NAME", summary: "show a topic's settings, partitions and groups",
+	run: withAdmin(topicsDescribe), columns: columnList("kind name details"),
+	details: "kind is topic, queue, priority, setting, attribute, partition or group. --json prints one object."}
 
 // topicsDescribe prints a line for each fact about a topic. With --json it
 // prints one object.
@@ -351,6 +370,10 @@ func onlySettings(change *api.TopicChange) bool {
 	return change.DeadLetterTopic == nil && change.Attributes == nil
 }
 
+var topicsSetCommand = command{name: "topics set", args: "NAME KEY=VALUE...", summary: "change settings of a topic",
+	run: withAdmin(topicsSet), columns: settingColumns,
+	details: settingsHelp(false) + topicKeysHelp}
+
 // topicsSet implements topics set. It applies the changes and prints all
 // settings of the topic, followed by the dead-letter topic and the attributes
 // if the command has changed them.
@@ -436,6 +459,10 @@ func (c *call) createQueue(ctx context.Context, a *admin.Client, o *topicsOption
 	}
 	return c.printDeclared(q.Created, uint64(q.TopicID))
 }
+
+var topicsPurgeCommand = command{name: "topics purge", args: "NAME", summary: "delete all jobs of a queue; workers may keep running",
+	run: withAdmin(topicsPurge), destructive: true, columns: columnList("purged"),
+	details: "Running and delayed jobs are deleted too. Other groups of the topic keep their jobs."}
 
 // topicsPurge implements topics purge, which is the same as groups purge
 // --queue.

@@ -10,6 +10,10 @@ import (
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
+var topicsDiskCommand = command{name: "topics disk", summary: "show disk usage by topic, largest first", run: withAdmin(topicsDisk),
+	columns: columnList("name kind bytes freed_by"),
+	details: "kind is messages, results, steps, streams, history, dead_letters or dead_letter_results. freed_by names the settings that limit it."}
+
 // topicsDisk prints a line for each kind of data of each topic.
 func topicsDisk(ctx context.Context, c *call, a *admin.Client) error {
 	topics, err := a.Topics(ctx)

@@ -17,6 +17,9 @@ import (
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
+var verifyCommand = command{name: "verify", args: "DATA_DIR", summary: "check every file of a stopped broker or of a backup; changes nothing",
+	run: verifyDir, flags: backupChoiceFlags, offline: true, columns: columnList("level path offset sequence what")}
+
 // verifyDir checks a data directory or a backup, and prints the findings and a
 // summary. The exit code is 4 if it is damaged.
 func verifyDir(ctx context.Context, c *call) error {

@@ -24,6 +24,12 @@ func votersSetFlags(f *pflag.FlagSet, c *call) {
 	f.Var((*units.DurationFlag)(&o.timeout), "timeout", "give up after this long, such as 10m, and keep the steps that are done; 0 means no limit")
 }
 
+var votersSetCommand = command{name: "voters set", args: "NODES", summary: "grow, shrink or move the cluster: make these nodes the voters",
+	run: withAdmin(votersSet), flags: votersSetFlags, destructive: true, columns: columnList("node_id role"),
+	details: "NODES has one, three or five ids, such as 1,2,4. The other voters become standbys.\n" +
+		"It permits new nodes to join, waits until they have caught up, and changes one node at a time.\n" +
+		"Run it again after an interruption."}
+
 func votersSet(ctx context.Context, c *call, a *admin.Client) error {
 	o := c.values.(*votersSetOptions)
 	ids, err := nodeid.Parse(c.args[0])

@@ -103,6 +103,8 @@ type jobRunner struct {
 	idle atomic.Bool // the worker has found the queue empty, and has started no job since
 }
 
+var workCommand = command{name: "work", args: "TOPIC -- CMD ARG...", summary: "run a command for each job of a queue", run: work, flags: workFlags}
+
 // work runs a command for each job until it is interrupted, or with --until-end
 // until the queue is empty. In both cases it waits for the running commands to
 // finish.
