@@ -107,7 +107,7 @@ var rooms = []room{
 		"clock", "internal/...", "net/connlimit", "net/neterrno", "net/tcp", "node/...", "wire/...",
 		"github.com/klauspost/compress/gzip", "github.com/prometheus/client_golang/...", "github.com/prometheus/common/expfmt",
 	}},
-	{path: "node/admin/console"},
+	{path: "node/admin/console", may: []string{"node/op"}},
 	{path: "node/backup", may: []string{
 		"disk/busyfile", "node/catchup", "node/cluster/membership", "node/format", "node/machine", "node/op", "node/query/inspect", "wire/api", "wire/lineage",
 	}},

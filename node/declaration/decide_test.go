@@ -9,7 +9,6 @@ import (
 
 	"github.com/mortarmq/mortarmq/clock"
 	_ "github.com/mortarmq/mortarmq/internal/testtime/fixedseed"
-	"github.com/mortarmq/mortarmq/node/op"
 )
 
 var limit = NewKey("", KindSetting, "max_running")
@@ -185,18 +184,6 @@ func TestItemEncoding(t *testing.T) {
 	for n := range stored {
 		Decode([]byte(stored[:n]))
 		TaskOptions([]byte(stored[:n]))
-	}
-}
-
-// Goal: 0 keeps most for some settings, and least for others.
-func TestLoses(t *testing.T) {
-	for s, lossy := range map[op.Setting][2]uint64{
-		op.SettingRetentionMillis: {0, 9}, op.SettingDeadLetterRetention: {9, 8}, op.SettingHistory: {9, 0},
-		op.SettingPrivateResults: {1, 0}, op.SettingSharedResults: {0, 1}, op.SettingRetentionForce: {0, 1},
-	} {
-		if !Loses(s, lossy[0], lossy[1]) || Loses(s, lossy[1], lossy[0]) {
-			t.Errorf("%v from %d to %d", s, lossy[0], lossy[1])
-		}
 	}
 }
 

@@ -1,7 +1,6 @@
 package declaration
 
 import (
-	"math"
 	"strconv"
 
 	"github.com/mortarmq/mortarmq/node/op"
@@ -34,19 +33,26 @@ func SettingOf(key Key) op.Setting {
 	return 0
 }
 
-// An app retries a job for about a day. A broker's configuration may remove
-// settled events, which an app must be able to replay.
+// A broker's configuration may remove settled events, which an app must be able
+// to replay.
 var (
-	subscriberDefaults = overrides(map[op.Setting]uint64{
-		op.SettingAttempts: 32, op.SettingBackoffBase: 2000, op.SettingBackoffMax: 75 * 60_000, op.SettingRetryJitter: 20,
-	})
-	queueDefaults = (&op.Configuration{Create: true, Queue: true, Settings: subscriberDefaults}).Op().Changes
-	topicDefaults = overrides(map[op.Setting]uint64{op.SettingRetentionSettled: 0})
+	subscriberDefaults = appRetries()
+	queueDefaults      = (&op.Configuration{Create: true, Queue: true, Settings: subscriberDefaults}).Op().Changes
+	topicDefaults      = overrides(map[op.Setting]uint64{op.SettingRetentionSettled: 0})
 )
 
 func overrides(values map[op.Setting]uint64) (o op.Overrides) {
 	for s, value := range values { // order-free: With sorts
 		o = o.With(s, value)
+	}
+	return o
+}
+
+func appRetries() (o op.Overrides) {
+	for s := op.Setting(1); s.Valid(); s++ {
+		if IsRetry(s) {
+			o = o.With(s, s.Info().AppRetry)
+		}
 	}
 	return o
 }
@@ -74,27 +80,4 @@ func (s *Section) Settings() (settings op.Overrides) {
 
 // IsRetry reports whether s is one of the settings that the consumers of a
 // subscriber may declare.
-func IsRetry(s op.Setting) bool { return subscriberDefaults.Get(s, op.Unset) != op.Unset }
-
-// Loses reports whether a change of s between two effective values makes the
-// broker delete data earlier, or show results to more users.
-func Loses(s op.Setting, from, to uint64) bool {
-	switch s {
-	case op.SettingRetentionMillis, op.SettingRetentionBytes, op.SettingDeadLetterRetention, op.SettingGroupIdle:
-		unlimited := func(n uint64) uint64 {
-			if n == 0 {
-				return math.MaxUint64
-			}
-			return n
-		}
-		return unlimited(to) < unlimited(from)
-	case op.SettingRetentionGrace, op.SettingKeepFinished, op.SettingHistory, op.SettingHistorySteps, op.SettingPrivateResults:
-		return to < from
-	case op.SettingRetentionSettled, op.SettingRetentionForce, op.SettingSharedResults:
-		return to > from
-	case op.SettingDedupGeneration:
-		return to != from
-	default:
-		return false
-	}
-}
+func IsRetry(s op.Setting) bool { return s.Info().AppRetry != 0 }

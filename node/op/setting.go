@@ -73,8 +73,8 @@ const (
 )
 
 // SettingInfo is a row of the table of settings. Configuration keys, parsing,
-// help, describe and docs/reference/settings.md follow from it. A topic can
-// have every setting.
+// help, describe, declarations, the console and docs/reference/settings.md
+// follow from it. A topic can have every setting.
 type SettingInfo struct {
 	Name     string
 	Unit     Unit
@@ -96,6 +96,42 @@ type SettingInfo struct {
 	ZeroMeans string
 	// SharedOnly says that partitioned groups ignore the setting.
 	SharedOnly bool
+	// AppRetry, if it is not 0, marks a setting of retries, which the consumers
+	// of a subscriber may declare. It replaces Default for what an app
+	// declares, so that a job is retried for about a day.
+	AppRetry uint64
+	// LosesIf is the change of the value that makes the broker delete data
+	// earlier, or show results to more users. Loss tells an operator what that
+	// change does.
+	LosesIf Change
+	Loss    string
+}
+
+// Change is a kind of change of a setting's value. The console reads these
+// names.
+type Change string
+
+// The kinds of change.
+const (
+	Lowered   Change = "lowered"
+	Tightened Change = "tightened" // lowered, where 0 is the highest value
+	Raised    Change = "raised"
+	Altered   Change = "altered"
+)
+
+// Loses reports whether a change between two effective values is LosesIf.
+func (i SettingInfo) Loses(from, to uint64) bool {
+	switch i.LosesIf {
+	case Lowered:
+		return to < from
+	case Tightened:
+		return to != 0 && (from == 0 || to < from)
+	case Raised:
+		return to > from
+	case Altered:
+		return to != from
+	}
+	return false
 }
 
 // Allows reports whether a topic or group may have a value.
@@ -119,17 +155,17 @@ var settingInfos = [SettingEnd]SettingInfo{
 		Usage: "visibility timeout: an unacknowledged message is redelivered after this time, unless its consumer renews the lease",
 	},
 	SettingAttempts: {
-		Name: "delivery_max_attempts", OfGroups: true, HasKey: true,
+		Name: "delivery_max_attempts", OfGroups: true, HasKey: true, AppRetry: 32,
 		Default: 5, Min: 1, Max: 1000, ZeroMeans: "unlimited attempts",
 		Usage: "number of failed deliveries after which a message becomes a dead letter",
 	},
 	SettingBackoffBase: {
-		Name: "retry_backoff_base_ms", OfGroups: true, HasKey: true,
+		Name: "retry_backoff_base_ms", OfGroups: true, HasKey: true, AppRetry: 2000,
 		Unit: UnitMillis, Default: 1000, Min: 100, Max: dayMillis, ZeroMeans: "no backoff in a shared group, and 100 in a partitioned one",
 		Usage: "delay before a message's first redelivery; it doubles with each retry (exponential backoff)",
 	},
 	SettingBackoffMax: {
-		Name: "retry_backoff_max_ms", OfGroups: true, HasKey: true,
+		Name: "retry_backoff_max_ms", OfGroups: true, HasKey: true, AppRetry: 75 * 60_000,
 		Unit: UnitMillis, Default: 30_000, Min: 100, Max: dayMillis,
 		Usage: "maximum delay before any redelivery, including the first",
 	},
@@ -151,37 +187,44 @@ var settingInfos = [SettingEnd]SettingInfo{
 	SettingRetentionSettled: {
 		Name: "retention_settled", HasKey: true,
 		Unit: UnitBool, Default: 0, Min: 0, Max: 1,
-		Usage: "remove a message once every group of its topic has settled it; it has no effect on a topic without groups",
+		Usage:   "remove a message once every group of its topic has settled it; it has no effect on a topic without groups",
+		LosesIf: Raised, Loss: "Messages that every group has settled will be deleted permanently.",
 	},
 	SettingRetentionGrace: {
 		Name: "retention_grace_ms", HasKey: true,
 		Unit: UnitMillis, Default: 60_000, Min: 0, Max: dayMillis,
-		Usage: "minimum time for which retention_settled keeps a settled message",
+		Usage:   "minimum time for which retention_settled keeps a settled message",
+		LosesIf: Lowered, Loss: "Settled messages will be deleted sooner.",
 	},
 	SettingRetentionMillis: {
 		Name: "retention_ms", HasKey: true,
 		Unit: UnitMillis, Default: 0, Min: 0, Max: centuryMillis,
-		Usage: "age at which messages are removed; 0 means never",
+		Usage:   "age at which messages are removed; 0 means never",
+		LosesIf: Tightened, Loss: "Older messages will be deleted permanently.",
 	},
 	SettingRetentionBytes: {
 		Name: "retention_bytes", HasKey: true,
 		Unit: UnitBytes, Default: 0, Min: 0, Max: 1 << 50,
-		Usage: "size of a partition beyond which its oldest messages are removed; 0 means no limit",
+		Usage:   "size of a partition beyond which its oldest messages are removed; 0 means no limit",
+		LosesIf: Tightened, Loss: "The oldest messages of a larger partition will be deleted permanently.",
 	},
 	SettingRetentionForce: {
 		Name: "retention_force", HasKey: true,
 		Unit: UnitBool, Default: 0, Min: 0, Max: 1,
-		Usage: "let retention_ms and retention_bytes remove unsettled messages too, which their groups then never receive",
+		Usage:   "let retention_ms and retention_bytes remove unsettled messages too, which their groups then never receive",
+		LosesIf: Raised, Loss: "Messages beyond the age and size limits will be deleted permanently, even if a group has not handled them.",
 	},
 	SettingDeadLetterRetention: {
 		Name: "dlq_retention_ms", HasKey: true,
 		Unit: UnitMillis, Default: 0, Min: 0, Max: centuryMillis,
-		Usage: "time after which dead letters in NAME.dlq are removed; 0 keeps them until they are redriven or purged",
+		Usage:   "time after which dead letters in NAME.dlq are removed; 0 keeps them until they are redriven or purged",
+		LosesIf: Tightened, Loss: "Older dead letters will be deleted permanently.",
 	},
 	SettingGroupIdle: {
 		Name: "group_idle_ms", OfGroups: true, HasKey: true,
 		Unit: UnitMillis, Default: 0, Min: 0, Max: centuryMillis,
-		Usage: "time without members after which a group is deleted; 0 means never",
+		Usage:   "time without members after which a group is deleted; 0 means never",
+		LosesIf: Tightened, Loss: "A group that has no members for this long will be deleted, with its position.",
 	},
 	SettingMaxBlocked: {
 		Name: "max_blocked", OfGroups: true,
@@ -229,7 +272,7 @@ var settingInfos = [SettingEnd]SettingInfo{
 		Usage: "size of the token bucket of max_rate: the jobs, or their cost, that may start together after idle time; also the default of max_burst_per_key",
 	},
 	SettingRetryJitter: {
-		Name: "retry_jitter_percent", OfGroups: true,
+		Name: "retry_jitter_percent", OfGroups: true, AppRetry: 20,
 		Default: 0, Min: 0, Max: 100,
 		Usage: "shorten each backoff randomly by up to this percentage, which spreads retries out",
 	},
@@ -256,12 +299,14 @@ var settingInfos = [SettingEnd]SettingInfo{
 	SettingDedupGeneration: {
 		Name:    "dedup_generation",
 		Default: 0, Min: 0, Max: 1 << 50,
-		Usage: "raise this number to make the topic forget the message ids that it has seen; a purge raises it in an SQS FIFO queue",
+		Usage:   "raise this number to make the topic forget the message ids that it has seen; a purge raises it in an SQS FIFO queue",
+		LosesIf: Altered, Loss: "The ids of earlier publishes will be forgotten, so a repeated publish is stored again.",
 	},
 	SettingKeepFinished: {
 		Name: "keep_finished_ms", OfGroups: true,
 		Unit: UnitMillis, Default: dayMillis, Min: 1000, Max: 400 * dayMillis,
-		Usage: "how long you can look up a finished job and its result",
+		Usage:   "how long you can look up a finished job and its result",
+		LosesIf: Lowered, Loss: "The results and steps of older finished jobs will be deleted permanently.",
 	},
 	SettingKeyRunFailsTogether: {
 		Name: "key_run_fails_together", OfGroups: true, SharedOnly: true,
@@ -286,17 +331,20 @@ var settingInfos = [SettingEnd]SettingInfo{
 	SettingPrivateResults: {
 		Name: "private_results",
 		Unit: UnitBool, Default: 0, Min: 0, Max: 1,
-		Usage: "reading a job's result requires the permission read, consume or operate, even for the job's publisher",
+		Usage:   "reading a job's result requires the permission read, consume or operate, even for the job's publisher",
+		LosesIf: Lowered, Loss: "Publishers will be able to read the results of their jobs.",
 	},
 	SettingHistory: {
 		Name: "history_ms", HasKey: true,
 		Unit: UnitMillis, Default: 0, Min: 0, Max: 400 * dayMillis,
-		Usage: "how long a queue keeps the arguments, attempts and logs of its jobs; 0 turns the history off and erases it",
+		Usage:   "how long a queue keeps the arguments, attempts and logs of its jobs; 0 turns the history off and erases it",
+		LosesIf: Lowered, Loss: "The older part of the job history will be deleted permanently.",
 	},
 	SettingHistorySteps: {
 		Name: "history_steps", HasKey: true,
 		Unit: UnitBool, Default: 0, Min: 0, Max: 1,
-		Usage: "keep the steps, signals, status and result of a finished workflow for history_ms, if that is longer than keep_finished_ms",
+		Usage:   "keep the steps, signals, status and result of a finished workflow for history_ms, if that is longer than keep_finished_ms",
+		LosesIf: Lowered, Loss: "The steps that only the history keeps will be deleted permanently.",
 	},
 	SettingMaxCost: {
 		Name:    "max_cost",
@@ -321,7 +369,8 @@ var settingInfos = [SettingEnd]SettingInfo{
 	SettingSharedResults: {
 		Name: "shared_results",
 		Unit: UnitBool, Default: 0, Min: 0, Max: 1,
-		Usage: "let each publisher read the results of all jobs, and not only of its own, unless the topic has private_results",
+		Usage:   "let each publisher read the results of all jobs, and not only of its own, unless the topic has private_results",
+		LosesIf: Raised, Loss: "Each publisher will be able to read the results of other publishers' jobs.",
 	},
 }
 

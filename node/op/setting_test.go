@@ -227,3 +227,20 @@ func brokerUses(t *testing.T) map[string][]use {
 // ownValue matches a number, a constant of wire or math, and a name such as
 // defaultHeaders.
 var ownValue = regexp.MustCompile(`^(\d|wire\.|math\.|default\w*$)`)
+
+// Goal: 0 keeps most for some settings, and least for others.
+func TestSettingLoses(t *testing.T) {
+	for s, lossy := range map[Setting][2]uint64{
+		SettingRetentionMillis: {0, 9}, SettingDeadLetterRetention: {9, 8}, SettingHistory: {9, 0},
+		SettingPrivateResults: {1, 0}, SettingSharedResults: {0, 1}, SettingRetentionForce: {0, 1},
+	} {
+		if !s.Info().Loses(lossy[0], lossy[1]) || s.Info().Loses(lossy[1], lossy[0]) {
+			t.Errorf("%v from %d to %d", s, lossy[0], lossy[1])
+		}
+	}
+	for s := Setting(1); s.Valid(); s++ {
+		if info := s.Info(); (info.LosesIf == "") != (info.Loss == "") {
+			t.Errorf("%v needs both LosesIf and Loss, or neither", s)
+		}
+	}
+}

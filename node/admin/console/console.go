@@ -63,7 +63,9 @@ func serveFile(w http.ResponseWriter, r *http.Request) bool {
 		name += "index.html"
 	}
 	content, err := files.ReadFile(name)
-	if err != nil {
+	if name == settingTablePath {
+		content = settingTable()
+	} else if err != nil {
 		return false
 	}
 

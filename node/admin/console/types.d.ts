@@ -57,6 +57,9 @@ interface Overview extends Counts, Workforce {
 interface Sample extends Counts { unix_ms: number }
 interface NodeHistory { free_bytes: number; total_bytes: number; sync_us: number; step_ms: number; items: Sample[] }
 interface Setting { name: string; value: number; source: string; text?: string; warning?: string }
+declare module "*/setting-table.js" { // the broker generates it: see settings.go
+  export const settingTable: Record<string, { meaning: string; isSwitch: boolean; losesIf: string; loss: string } | undefined>;
+}
 interface DeclaredValue { subscriber?: string; kind: string; name: string; value?: string; apps: string[]; overridden?: boolean }
 interface Declared { items: DeclaredValue[]; delayed?: string[] }
 type ErasureCounts = Record<string, number>;

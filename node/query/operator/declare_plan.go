@@ -291,7 +291,7 @@ func (p *plan) readSetting(c *declaration.Case, s op.Setting) {
 	if c.Wanted.Text != "" {
 		to = declaration.SettingValue(c.Wanted.Text)
 	}
-	c.Loses = declaration.Loses(s, p.overrides().Get(s, inherited), to) && !(own == op.Unset && p.isEmpty(p.topic))
+	c.Loses = s.Info().Loses(p.overrides().Get(s, inherited), to) && !(own == op.Unset && p.isEmpty(p.topic))
 }
 
 // isEmpty reports whether a topic has never had a message.

@@ -2,6 +2,7 @@
 
 import { ApiError, get, segment } from "./api.js";
 import { counted } from "./format.js";
+import { settingTable } from "./setting-table.js";
 
 /** @typedef {{name: string, from: number, to: number, text: string}} Edit `to` is NaN if only the broker can read `text` */
 
@@ -9,23 +10,13 @@ import { counted } from "./format.js";
 
 /** @type {Rule} */
 const lowered = (from, to) => !(to >= from);
-/** @type {Rule} for a limit that 0 switches off */
-const tightened = (from, to) => lowered(from || Infinity, to === 0 ? Infinity : to);
-/** @type {Rule} */
-const switchedOn = (from, to) => from === 0 && to !== 0;
 
-/** @type {Record<string, [Rule, string]>} */
-const deletions = {
-  retention_ms: [tightened, "Older messages will be deleted permanently."],
-  retention_bytes: [tightened, "The oldest messages of a larger partition will be deleted permanently."],
-  retention_force: [switchedOn, "Messages beyond the age and size limits will be deleted permanently, even if a group has not handled them."],
-  retention_settled: [switchedOn, "Messages that every group has settled will be deleted permanently."],
-  retention_grace_ms: [lowered, "Settled messages will be deleted sooner."],
-  dlq_retention_ms: [tightened, "Older dead letters will be deleted permanently."],
-  keep_finished_ms: [lowered, "The results and steps of older finished jobs will be deleted permanently."],
-  history_ms: [lowered, "The older part of the job history will be deleted permanently."],
-  history_steps: [lowered, "The steps that only the history keeps will be deleted permanently."],
-  group_idle_ms: [tightened, "A group that has no members for this long will be deleted, with its position."],
+/** @type {Record<string, Rule>} by the names of op.Change */
+const changes = {
+  lowered,
+  tightened: (from, to) => lowered(from || Infinity, to === 0 ? Infinity : to),
+  raised: (from, to) => lowered(to, from),
+  altered: (from, to) => from !== to,
 };
 
 /**
@@ -34,8 +25,8 @@ const deletions = {
  * @param {Edit} edit
  */
 export async function deletedBy(topic, { name, from, to, text }) {
-  const [deletes, consequence] = deletions[name] ?? [];
-  if (!deletes?.(from, to)) return "";
+  const { losesIf = "", loss: consequence = "" } = settingTable[name] ?? {};
+  if (!changes[losesIf]?.(from, to)) return "";
   const older = name === "retention_ms" && text !== "default" ? await countOlder(topic, text) : undefined;
   if (older === undefined) return consequence;
   return `${consequence} The topic has ${counted(older, "message")} of that age. Without retention_force, a message stays until every group has settled it.`;

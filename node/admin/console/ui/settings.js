@@ -4,58 +4,11 @@ import { get, post, queuePath, segment } from "./api.js";
 import { h, update } from "./dom.js";
 import { counted } from "./format.js";
 import { deletedBy } from "./retention.js";
+import { settingTable } from "./setting-table.js";
 import { ask, badge, card, form, link, note, table, toast } from "./widgets.js";
 
-/** @type {Record<string, string>} */
-const meanings = {
-  delivery_lease_ms: "Visibility timeout: an unacknowledged message is redelivered after this time.",
-  delivery_max_attempts: "Failed deliveries after which a message becomes a dead letter. 0 is never.",
-  retry_backoff_base_ms: "Delay before the first retry. It doubles with each retry.",
-  retry_backoff_max_ms: "Longest delay before a retry.",
-  max_unsettled: "Maximum number of delivered but unacknowledged messages per partition.",
-  message_max_bytes: "Maximum message size.",
-  publish_max_rate: "Messages that may be published per second. 0 is no limit.",
-  retention_settled: "Remove messages that every group has settled.",
-  retention_grace_ms: "Minimum time for which a settled message is kept.",
-  retention_ms: "Age at which messages are removed. 0 is never.",
-  retention_bytes: "Size of a partition beyond which old messages are removed. 0 is no limit.",
-  retention_force: "The age and size limits also remove messages that a group has not settled.",
-  dlq_retention_ms: "Age at which dead letters are removed. 0 keeps them until they are redriven or purged.",
-  group_idle_ms: "Time without members after which a group is deleted. 0 is never.",
-  max_blocked: "Size of the index of waiting jobs, in runs with one key and priority. Further jobs wait in publish order.",
-  revoke_max_ms: "Longest time that a partition waits for running handlers before it moves to another consumer.",
-  dedup_window_ms: "Deduplication window: within this time, a second publish with the same id is not stored.",
-  fair: "Share the workers fairly between keys: the key with the fewest running jobs goes next.",
-  fair_by_cost: "With fair, each key gets an equal share of cost, such as tokens, instead of an equal number of running jobs.",
-  max_running: "Concurrency limit: the maximum number of running jobs. 0 is no limit.",
-  max_started: "Maximum number of jobs in progress, including suspended workflows and jobs that wait for a retry. 0 is no limit.",
-  max_running_per_key: "Concurrency limit for each key. 0 is no limit.",
-  max_rate: "Rate limit on job starts or their cost, such as 10/s, 300/15m or 1000/d. 0 is no limit.",
-  max_rate_per_key: "Rate limit for each key. 0 is no limit.",
-  max_burst: "Size of the token bucket of max_rate: the jobs, or their cost, that may start together after idle time.",
-  max_burst_per_key: "Size of each key's token bucket. The default is max_burst.",
-  max_cost: "Highest cost that a job may be published with. Rates count each job by its cost.",
-  retry_jitter_percent: "Each backoff is shortened randomly by up to this percentage.",
-  probation: "Throttle a worker that fails all its jobs while others succeed.",
-  probation_wait_ms: "How long a last attempt waits for a healthy but busy worker before it may go to a failing worker.",
-  key_run_fails_together: "When a job fails, the later jobs of its key in the same batch lose an attempt too.",
-  retry_keeps_name: "A retried dead job never runs concurrently with another job of its name or schedule.",
-  replace_keeps_due: "A publish with replace does not cancel a job that is already due. The new job runs after it.",
-  private_results: "Reading results requires the permission read, consume or operate. That includes the job's publisher.",
-  shared_results: "Each publisher can read the results of all jobs, and not only of its own.",
-  paused: "Stop starting jobs. A group is paused if it or its topic is.",
-  delay_holds_key: "With order=key, later jobs of a key wait for a delayed one.",
-  dead_letter_on_receive: "A job without attempts left becomes a dead letter only when a receive would get it, as in SQS.",
-  dedup_generation: "Raise it to forget the ids of all earlier publishes.",
-  keep_finished_ms: "How long you can look up a finished job and its result.",
-  history_ms: "Time for which the arguments, attempts and logs of a queue's jobs are kept. 0 erases them.",
-  history_steps: "The history also keeps the steps, signals, status and result of finished workflows.",
-};
-
-const switches = [
-  "retention_settled", "retention_force", "fair", "probation", "paused", "delay_holds_key", "dead_letter_on_receive",
-  "key_run_fails_together", "retry_keeps_name", "replace_keeps_due", "private_results", "shared_results", "history_steps", "fair_by_cost",
-];
+/** @param {string} name of a setting */
+const isSwitch = (name) => settingTable[name]?.isSwitch;
 
 /** @type {Record<string, [number, string][]>} display units, by the suffix of a setting's name */
 const units = {
@@ -73,7 +26,7 @@ const unitsOf = (name) => units[name.split("_").at(-1) ?? ""];
 function spell({ name, value, text }) {
   if (text) return text;
   if (name === "max_burst_per_key" && value === 0) return "default"; // "0" would suggest no limit
-  if (switches.includes(name)) return String(value === 1);
+  if (isSwitch(name)) return String(value === 1);
   const unit = unitsOf(name)?.find(([size]) => value > 0 && value % size === 0);
   return unit ? `${value / unit[0]}${unit[1]}` : String(value);
 }
@@ -85,7 +38,7 @@ function spell({ name, value, text }) {
  * @param {string} text
  */
 function amount(name, text) {
-  if (switches.includes(name)) return { true: 1, false: 0 }[text] ?? Number(text);
+  if (isSwitch(name)) return { true: 1, false: 0 }[text] ?? Number(text);
   const known = unitsOf(name);
   if (!known || Number(text) === 0) return Number(text);
   if (Number.isFinite(Number(text.replace(/[_,]/g, "")))) {
@@ -118,16 +71,16 @@ export function settingsCard({ topic, me }, path, owner, limits) {
   // emptying an input is the only way to restore the default.
   /** @param {Setting} s */
   const control = (s) => h("input", { name: s.name, value: spell(s), autocomplete: "off",
-    ...(limits && switches.includes(s.name) ? { type: "checkbox", role: "switch", checked: s.value === 1 } : { placeholder: "default" }) });
+    ...(limits && isSwitch(s.name) ? { type: "checkbox", role: "switch", checked: s.value === 1 } : { placeholder: "default" }) });
 
   /** @param {Setting[]} settings */
   const draw = (settings) => {
     drawn = JSON.stringify(settings);
     const shown = limits?.flatMap((name) => settings.filter((s) => s.name === name)) ?? settings;
     warnings.replaceChildren(...shown.flatMap((s) => (s.warning ? [h("p", { class: "why" }, `${s.warning}.`)] : [])));
-    rows.replaceChildren(...shown.map((s) => h("label", { title: limits && meanings[s.name] },
+    rows.replaceChildren(...shown.map((s) => h("label", { title: limits && settingTable[s.name]?.meaning },
       h("span", {}, h("code", {}, s.name), !limits && [
-        s.source !== "default" && badge(s.source === owner ? "info" : "plain", `set on the ${s.source}`), h("small", {}, meanings[s.name]),
+        s.source !== "default" && badge(s.source === owner ? "info" : "plain", `set on the ${s.source}`), h("small", {}, settingTable[s.name]?.meaning),
       ]),
       mayChange ? control(s) : h("code", {}, spell(s)))));
   };
@@ -150,7 +103,7 @@ export function settingsCard({ topic, me }, path, owner, limits) {
 
   return {
     element: card(limits ? "Limits" : "Settings", form("", save, rows, warnings, mayChange && h("div", { class: "foot" },
-      h("span", {}, limits ? "0 is no limit. A rate: 10/s." : "Times and sizes need a unit: 30s, 7d, 64KiB. An empty field returns to the declared value or the default."),
+      h("span", {}, limits ? "0 is no limit. A rate: 10/s." : "Times and sizes need a unit: 30s, 7d, 64KiB. A rate: 10/s. An empty field returns to the declared value or the default."),
       h("button", { class: "primary" }, "Save")))),
     /** @param {Setting[]} settings */
     show(settings) {
