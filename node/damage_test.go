@@ -82,7 +82,7 @@ func TestDamageIsReported(t *testing.T) {
 		t.Errorf("topics: %+v", topics)
 	}
 	p.join(orders, "g", 2, 0)
-	if x := answerTo(h, inspect.Explain{Topic: "orders", Group: "g"})[0]; x.Damage == nil || x.Damage.DiagnosticID != id {
+	if x := answerTo(h, inspect.Explain{Topic: "orders", Group: "g"})[0]; !strings.HasSuffix(x.Damage, "diagnostic id "+id) {
 		t.Errorf("explain: %+v", x)
 	}
 	st := answerTo(h, inspect.CollectStats{Topic: "orders"})

@@ -80,7 +80,7 @@ func TestDeadLetters(t *testing.T) {
 			}
 		}
 		p := answerTo(h, inspect.CollectStats{Topic: "orders.dlq"}).Topics[0].Partitions[0]
-		if p.Redriven != 5 || p.Purged != purged || p.LastSeq != 5+purged {
+		if p.Redriven != 5 || p.Purged != purged || uint64(p.LastSeq) != 5+purged {
 			t.Fatalf("%+v", p)
 		}
 		h.restartCold()

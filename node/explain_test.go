@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/disk"
@@ -22,7 +23,7 @@ func (h *harness) explain() inspect.Explanation {
 func (h *harness) expectHold(want inspect.Hold, seq uint64, words string) inspect.Explanation {
 	h.t.Helper()
 	x := h.explain()
-	if x.Holds != want || x.Sequence != seq || !strings.Contains(x.Why, words) {
+	if x.Holds != want || uint64(x.Sequence) != seq || !strings.Contains(x.Why, words) {
 		h.t.Fatalf("%s: %q (sequence %d), want %s %d %q", x.Holds, x.Why, x.Sequence, want, seq, words)
 	}
 	return x
@@ -49,12 +50,13 @@ func TestExplainMember(t *testing.T) {
 	if !strings.Contains(y.Why, " 1.0 s ago (attempt 1)") || !strings.Contains(y.Why, "its lease ends in 29.0 s") {
 		t.Fatal(y.Why)
 	}
-	if y.Session.Out != 3 || y.Session.LeaseEnds != 29*clock.Second || uint64(y.Owner.Member) != p.sub.MemberID || y.Cursor.Handed != 3 {
+	if y.Leases != 3 || y.LeaseEndsMs != 29_000 || uint64(y.Owner) != p.sub.MemberID {
 		t.Fatalf("%+v", y)
 	}
 	p.nack(&msgs[0], wire.NackRetry, 5000)
 	y = h.expectHold(inspect.HoldBackoff, 1, "due in ")
-	if in := y.NextDue - h.now.Wall; !strings.Contains(y.Why, fmt.Sprintf("due in %d ms", in)) {
+	due, _ := time.Parse(time.RFC3339, y.NextDue)
+	if in := due.UnixMilli() - int64(h.now.Wall); !strings.Contains(y.Why, fmt.Sprintf("due in %d ms", in)) {
 		t.Fatalf("due in %d: %s", in, y.Why)
 	}
 	p.ack(&msgs[1])
@@ -107,7 +109,7 @@ func TestOldestDelivery(t *testing.T) {
 		t.Helper()
 		g := answerTo(h, inspect.DescribeGroup{Group: "g"}).Partitions[0].OldestDelivery
 		s := answerTo(h, inspect.CollectStats{Group: "g"}).Groups[0].OldestDelivery
-		if x := h.explain().Session.OldestDelivery; x != g || g != s || x < want || x > want+100*clock.Millisecond {
+		if x := h.explain().OldestDeliveryMs; x != g.Millis() || g != s || g < want || g > want+100*clock.Millisecond {
 			t.Fatalf("explain %v, group %v, stats %v, want %v", x, g, s, want)
 		}
 	}
@@ -241,7 +243,7 @@ func TestExplainOwnerNotNotified(t *testing.T) {
 		return len(answerTo(h, inspect.ListGroups{Topic: "orders"})) == 2
 	})
 	x := answerTo(h, inspect.Explain{Topic: "orders", Group: "h"})[0]
-	if x.Holds != inspect.HoldUntold || x.Owner.Member == 0 || !strings.Contains(x.Why, "SUB is being answered") {
+	if x.Holds != inspect.HoldUntold || x.Owner == 0 || !strings.Contains(x.Why, "SUB is being answered") {
 		t.Fatalf("%s: %s", x.Holds, x.Why)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/session"
 	"github.com/mortarmq/mortarmq/node/store/segment"
 	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // source adapts Node to the interface inspect.Source.
@@ -37,7 +38,7 @@ func (s source) StoredBytes(t op.TopicID, p op.PartitionID) int64 { return s.n.s
 func (s source) DelaysOf(t op.TopicID) int                        { return s.n.view.Delays().CountOf(t) }
 func (s source) Retention() op.Overrides                          { return s.n.keptKeys().defaults }
 
-func (s source) Damage(t op.TopicID) []inspect.DamageInfo {
+func (s source) Damage(t op.TopicID) []api.Damage {
 	return s.n.repairs.Describe(s.n.repairs.DamagesOf(t))
 }
 

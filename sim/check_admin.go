@@ -114,14 +114,14 @@ func (a *audit) checkTopic(s *shadow, g *shadowGroup, t *inspect.TopicStats) {
 }
 
 func (a *audit) checkExplained(g *shadowGroup, x *inspect.Explanation) {
-	c := &g.cursors[x.Partition]
-	a.compare(g, "explain: the last sequence", x.LastSeq, c.log.last)
-	unsettled := x.Sequence > c.floor && x.Sequence <= c.log.last && !c.settled[x.Sequence]
+	c, waits := &g.cursors[x.Partition], uint64(x.Sequence)
+	a.compare(g, "explain: the last sequence", uint64(x.LastSeq), c.log.last)
+	unsettled := waits > c.floor && waits <= c.log.last && !c.settled[waits]
 	switch {
 	case c.lag() == 0:
-		a.compare(g, "explain: the message that waits", x.Sequence, 0)
+		a.compare(g, "explain: the message that waits", waits, 0)
 	case !unsettled || !a.w.delays.used: // the response names a delayed message only if no other message waits
-		a.compare(g, "explain: the message that waits", x.Sequence, c.floor+1)
+		a.compare(g, "explain: the message that waits", waits, c.floor+1)
 	}
 	switch x.Holds {
 	case inspect.HoldNothing:

@@ -292,7 +292,8 @@ func (c *jobHistory) judge(w *world) {
 
 func (c *jobHistory) compareAll(w *world, v machine.View, events map[eventPlace][]byte) {
 	for _, j := range c.jobs {
-		if t, _ := v.Topic(j.topic.ID); t.Serial != j.topic.Serial || j.isReset || j.event < v.History().Span(t.ID).First || !v.Erasures().IsKept(t.ID, op.HistoryPartition, j.event) {
+		if t, _ := v.Topic(j.topic.ID); t.Serial != j.topic.Serial || j.isReset ||
+			j.event < v.History().Span(t.ID).First || !v.Erasures().IsKept(t.ID, op.HistoryPartition, j.event) {
 			continue
 		}
 		w.Coverage.Reach("sim.history_compared")

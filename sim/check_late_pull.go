@@ -427,7 +427,9 @@ func (l *lateWatch) mayBeLoading(p *latePartition) bool {
 
 // delayTime returns a close lower bound on the clock that delays use: log time
 // plus downtime.
-func (l *lateWatch) delayTime(v machine.View) op.LogMillis { return l.logTime(v) + v.Delays().Downtime() }
+func (l *lateWatch) delayTime(v machine.View) op.LogMillis {
+	return l.logTime(v) + v.Delays().Downtime()
+}
 
 // missesFirst reports whether a partition has a message that is due and was
 // never delivered.

@@ -364,7 +364,8 @@ func (m *jobModel) agrees(v machine.View, i int, got *machine.JobView) bool {
 	case got.State == wire.JobForgotten && j.mayForget:
 		return true
 	case got.State == wire.JobForgotten:
-		return j.endedAt == 0 || m.hasGaps && j.end != wire.JobCancelled || m.w.leader.late.leaderTime(v)+v.Delays().Downtime()+1 >= j.endedAt+v.Results().KeepFinished(m.group.id)
+		return j.endedAt == 0 || m.hasGaps && j.end != wire.JobCancelled ||
+			m.w.leader.late.leaderTime(v)+v.Delays().Downtime()+1 >= j.endedAt+v.Results().KeepFinished(m.group.id)
 	case j.hasReason && j.end != 0 && j.end != wire.JobDone && (got.Reason != j.reason || got.ReplacedBy != j.replacedBy):
 		return false
 	case j.end != 0:

@@ -56,7 +56,9 @@
 // excuse.
 //
 // The files inject_* cause faults, model_* keep a simple copy of the expected
-// state, and check_* compare the nodes with that copy.
+// state, and check_* compare the nodes with that copy. They are one package,
+// because the checks read the models' fields, and both read the insides of the
+// nodes: a boundary between them would have over 200 names.
 //
 // Invariants:
 //

@@ -593,8 +593,8 @@ func (m *jobModel) ifCannotDefer(v machine.View, seq op.Sequence, at op.LogMilli
 	// The delayed job need not be at the cursor, because one batch may start
 	// the jobs before it and then stop there.
 	for k := c.NextFirst; k < seq; k++ {
-		// DelayView.NotDue cannot be used here, because at may be earlier than the
-		// last applied op.
+		// DelayView.NotDue cannot be used here, because at may be earlier than
+		// the last applied op.
 		if due, ok := v.Delays().CameDue(g.Topic, m.partition, k); ok && due > int64(at) {
 			m.w.Coverage.Reach("sim.delay_not_skipped")
 			return reason

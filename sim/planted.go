@@ -52,12 +52,6 @@ func readBug(name string) (planted.Bug, bool) {
 	return b, b.Property != ""
 }
 
-// NeedsCluster reports whether the bug shows only in a cluster of three nodes.
-func (b Bug) NeedsCluster() bool {
-	file, _ := readBug(b.Name)
-	return file.Cluster
-}
-
 // Plant switches a planted bug on for the rest of the process. It returns an
 // error if the bug is unknown, or cannot be switched on in this binary.
 //

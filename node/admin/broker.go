@@ -22,7 +22,7 @@ func brokerBody(b *inspect.BrokerInfo) api.Broker {
 		Serving: b.Serving && !b.Stopping, LeaderEpoch: b.LeaderEpoch, LastOp: api.Uint64(b.LastOp), FreeBytes: b.FreeBytes, LowSpace: b.LowSpace,
 		Lineage: b.Lineage.ID.String(), RetiredLineages: b.Lineage.RetiredNames(),
 	}
-	body.Damaged = damageBodies(b.Damaged)
+	body.Damaged = b.Damaged
 	for _, use := range b.Limits {
 		if use.IsHigh() {
 			body.Warnings = append(body.Warnings, use.Warning())
@@ -82,7 +82,7 @@ func softReason(b *inspect.BrokerInfo) string {
 	return strings.Join(reasons, "; ")
 }
 
-func damagedReason(list []inspect.DamageInfo) string {
+func damagedReason(list []api.Damage) string {
 	first, others := &list[0], ""
 	if n := len(list) - 1; n > 0 {
 		if others = "; 1 other partition is damaged too"; n > 1 {
@@ -214,19 +214,4 @@ func (h *handler) leaderTransfer(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	reply(w, http.StatusOK, api.Leader{LeaderID: a.LeaderID, LeaderEpoch: a.LeaderEpoch, QuorumState: a.Quorum.String()})
-}
-
-func damageBody(d *inspect.DamageInfo) api.Damage {
-	return api.Damage{
-		Topic: d.Topic, Partition: d.Partition, DiagnosticID: d.DiagnosticID,
-		Path: d.Path, Offset: d.Offset, Sequence: api.Uint64(d.Sequence), What: d.What,
-	}
-}
-
-func damageBodies(list []inspect.DamageInfo) []api.Damage {
-	var bodies []api.Damage
-	for i := range list {
-		bodies = append(bodies, damageBody(&list[i]))
-	}
-	return bodies
 }

@@ -110,7 +110,7 @@ func deadLetterBody(d *inspect.DeadLetter, values bool, large *largeValues) api.
 		return b
 	}
 	e := &d.Envelope
-	b.SourcePartition, b.SourceSequence, b.Group, b.Attempts = uint16(e.Partition), api.Uint64(e.Sequence), shownGroup(string(e.GroupName)), e.Attempts
+	b.SourcePartition, b.SourceSequence, b.Group, b.Attempts = uint16(e.Partition), api.Uint64(e.Sequence), inspect.ShownGroup(string(e.GroupName)), e.Attempts
 	b.Time, b.Text = timeOf(e.Time), string(e.Text)
 	b.ErrorSummary = errorline.Summary(b.Text)
 	switch e.Reason {

@@ -60,7 +60,7 @@ func readDeadLetterScan(p *params) *deadLetterScan {
 }
 
 func (s *deadLetterScan) selects(d *inspect.DeadLetter) bool {
-	if s.source != "" && s.source != d.SourceTopic || s.group != nil && *s.group != shownGroup(string(d.Envelope.GroupName)) {
+	if s.source != "" && s.source != d.SourceTopic || s.group != nil && *s.group != inspect.ShownGroup(string(d.Envelope.GroupName)) {
 		return false
 	}
 	return s.matches(&d.Record, d.Envelope.Text) && (s.error == nil || *s.error == errorline.Group(string(d.Envelope.Text)))
@@ -208,7 +208,7 @@ func (h *handler) deadLetterErrors(w http.ResponseWriter, r *http.Request) {
 	indexOf := map[string]int{}
 	var f *failure
 	body.Progress, f = s.run(r.Context(), h, func(d *inspect.DeadLetter) bool {
-		if group := shownGroup(string(d.Envelope.GroupName)); body.Groups[group] > 0 || len(body.Groups) < errorGroupsMax {
+		if group := inspect.ShownGroup(string(d.Envelope.GroupName)); body.Groups[group] > 0 || len(body.Groups) < errorGroupsMax {
 			body.Groups[group]++
 		}
 		body.Workflows += uint64(count(d.IsWorkflow))

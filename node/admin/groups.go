@@ -10,7 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/mortarmq/mortarmq/clock"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/query/inspect"
 	"github.com/mortarmq/mortarmq/node/query/operator"
@@ -20,9 +19,9 @@ import (
 
 func groupBody(g *inspect.GroupInfo) api.Group {
 	b := api.Group{
-		Group: shownGroup(g.Name), Topic: g.Topic, Lag: g.Lag, State: g.State, Members: g.Members,
+		Group: inspect.ShownGroup(g.Name), Topic: g.Topic, Lag: g.Lag, State: g.State, Members: g.Members,
 		MembershipEpoch: g.MembershipEpoch, AssignmentEpoch: g.AssignmentEpoch,
-		Kind: groupKind(g.Name, g.Shared), Order: orderName(g.ByKey), Backlog: g.Counts, GivenUp: g.GivenUp, Receives: g.Receives,
+		Kind: inspect.GroupKind(g.Name, g.Shared), Order: orderName(g.ByKey), Backlog: g.Counts, GivenUp: g.GivenUp, Receives: g.Receives,
 		Held: string(g.Held), Runnable: g.Runnable, Lost: g.Lost,
 	}
 	for _, id := range g.Spare {
@@ -64,7 +63,7 @@ func (h *handler) group(w http.ResponseWriter, r *http.Request) {
 func describedGroup(a *inspect.GroupInfo) api.Group {
 	body := groupBody(a)
 	body.Settings = settingBodies(a.Settings)
-	body.Priorities = priorityBodies(a.Priorities)
+	body.Priorities = a.Priorities.Counts()
 	return body
 }
 
@@ -144,7 +143,7 @@ func (h *handler) groupReset(w http.ResponseWriter, r *http.Request) {
 	if !ok {
 		return
 	}
-	body := api.GroupReset{Group: shownGroup(pathName(r)), Items: []api.PartitionSeq{}, Workflows: a.Workflows, Warning: a.Warning}
+	body := api.GroupReset{Group: inspect.ShownGroup(pathName(r)), Items: []api.PartitionSeq{}, Workflows: a.Workflows, Warning: a.Warning}
 	for p, seq := range a.Sequences {
 		if !to.Partitions.Has(uint16(p)) {
 			continue
@@ -222,15 +221,6 @@ func (h *handler) groupPurge(w http.ResponseWriter, r *http.Request) {
 // name, and requests name its queue instead. Its internal name,
 // wire.DefaultGroupName, never appears in a response.
 
-// shownGroup converts a group's internal name to its name in responses, which
-// is "" for a default group.
-func shownGroup(name string) string {
-	if wire.IsDefaultGroup(name) {
-		return ""
-	}
-	return name
-}
-
 // innerGroup converts a group's name in responses to its internal name. The
 // name "" stands for the default group of topic.
 func innerGroup(topic, shown string) string {
@@ -261,16 +251,6 @@ func groupParam(v url.Values) (string, *failure) {
 	return wire.DefaultGroupName(queue), nil
 }
 
-func groupKind(name string, shared bool) string {
-	switch {
-	case wire.IsDefaultGroup(name):
-		return api.KindQueue
-	case shared:
-		return api.KindShared
-	}
-	return api.KindPartitioned
-}
-
 func topicKind(queue bool) string {
 	if queue {
 		return api.KindQueue
@@ -291,44 +271,6 @@ func describeRunning(j api.RunningJob) string {
 		return fmt.Sprintf("a job seems hung: its task usually ends within %v, and it %s", time.Duration(j.UsualMs)*time.Millisecond, text)
 	}
 	return "the oldest running job " + text
-}
-
-func explanationBody(x *inspect.Explanation) api.Explanation {
-	s := &x.Session
-	b := api.Explanation{
-		Group: shownGroup(x.Group), Topic: x.Topic, Partition: x.Partition, Holds: string(x.Holds), Why: x.Why, Sequence: api.Uint64(x.Sequence),
-		Floor: api.Uint64(x.Cursor.Floor), LastSeq: api.Uint64(x.LastSeq), Lag: x.Cursor.Unsettled, Delayed: x.Backlog.Delayed, State: x.State,
-		Owner: api.Uint64(x.Owner.Member), OwnershipEpoch: api.Uint64(x.Owner.Epoch), LastHeardMs: s.LastHeard.Millis(), Pulling: s.Pulling,
-		Leases: s.Out, LeaseEndsMs: (s.LeaseEnds + clock.Millisecond - 1).Millis(), OldestDeliveryMs: s.OldestDelivery.Millis(),
-		Waiting: s.Waiting, Dead: x.Cursor.Dead,
-		CreditCount: s.LeftCount, CreditBytes: s.LeftBytes, WindowCount: s.WindowCount, WindowBytes: s.WindowBytes,
-	}
-	b.Ready = x.Counts.Ready
-	b.Blocked = x.Counts.Blocked
-	b.Receives = x.Receives
-	b.Retrying = x.Counts.Retrying
-	b.Suspended = x.Counts.Suspended
-	b.HeldJobs = x.Counts.HeldJobs
-	b.BlockedBy = api.Uint64(x.BlockedBy)
-	b.BlockingJob = x.BlockingJob
-	b.InProgress = x.InProgress
-	if x.Priorities != nil {
-		b.Priorities = new(priorityBodies(x.Priorities))
-	}
-	if x.Group != "" {
-		b.Kind = groupKind(x.Group, x.Shared)
-	}
-	if x.Shared {
-		b.Leases = uint32(x.Counts.InFlight)
-		b.Delayed = x.Counts.Delayed
-	}
-	if x.Damage != nil {
-		b.Damage = damageBody(x.Damage).String()
-	}
-	if x.NextDue != 0 {
-		b.NextDue = timeOf(uint64(x.NextDue))
-	}
-	return b
 }
 
 // explain reports why a partition makes no progress. It takes the parameters
@@ -359,10 +301,10 @@ func (h *handler) explain(w http.ResponseWriter, r *http.Request) {
 		if x.Failure != "" && h.mayRead(r, x.Topic) {
 			x.Why += "; the error is " + strconv.Quote(x.Failure)
 		}
-		if x.OldestRunning.Job != "" && x.Cursor.Unsettled > 0 {
+		if x.OldestRunning.Job != "" && x.Lag > 0 {
 			x.Why += "; " + describeRunning(x.OldestRunning)
 		}
-		list.Items = append(list.Items, explanationBody(x))
+		list.Items = append(list.Items, x.Explanation)
 	}
 	reply(w, http.StatusOK, list)
 }

@@ -157,10 +157,7 @@ func jobBody(j *inspect.JobInfo, mayRead bool) api.Job {
 	b.Name, b.Worker, b.Error = j.Name, j.Worker, string(j.Error)
 	b.ErrorSummary = errorline.Summary(b.Error)
 	b.Progress, b.Preview = progressJSON(j.Progress), j.Preview.String()
-	b.Workflow, b.WaitsFor, b.Parent = j.Workflow, j.WaitsFor, j.Parent
-	b.Children, b.NeedsNewerWorker = j.Children, j.NeedsNewerWorker
-	b.Hooks, b.Checked, b.Held = j.Hooks, j.Checked, j.Held
-	b.Budget, b.ReportedCost = j.Budget, j.ReportedCost
+	b.JobFlow = j.JobFlow
 	if j.LetterLive {
 		b.DeadLetter = &api.Place{Topic: j.LetterTopic, Partition: uint16(j.Letter.Partition), Sequence: api.Uint64(j.Letter.Sequence)}
 	}

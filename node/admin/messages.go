@@ -32,7 +32,7 @@ func (h *handler) message(w http.ResponseWriter, r *http.Request) {
 
 	list := api.List[api.MessageState]{Items: []api.MessageState{}}
 	for _, m := range a {
-		m.Group = shownGroup(m.Group)
+		m.Group = inspect.ShownGroup(m.Group)
 		list.Items = append(list.Items, m)
 	}
 	reply(w, http.StatusOK, list)
@@ -215,7 +215,7 @@ func recordBody(id wire.JobID, r *format.Record, pending inspect.Pending, large 
 		body.At = timeOf(uint64(pending.Due))
 	}
 	if group := r.OnlyGroup(); group != nil {
-		body.OnlyForGroup = new(shownGroup(string(group)))
+		body.OnlyForGroup = new(inspect.ShownGroup(string(group)))
 	}
 	return body
 }

@@ -203,7 +203,7 @@ func (c *snapshot) addTopics(last *snapshot, topics []inspect.TopicStats) {
 			continue
 		}
 		for _, p := range t.Partitions {
-			dead[t.ID-1] += p.LastSeq - p.Purged - p.Redriven
+			dead[t.ID-1] += uint64(p.LastSeq) - p.Purged - p.Redriven
 		}
 	}
 	for _, t := range topics {
@@ -245,7 +245,8 @@ func (c *snapshot) addGroup(last *snapshot, t *api.TopicOverview, g *inspect.Gro
 	c.settled[g.Name] = out
 
 	item := api.GroupOverview{
-		Group: shownGroup(g.Name), Kind: groupKind(g.Name, g.Shared), State: g.State, Members: g.Members, Receives: g.Receives, OldestMs: g.OldestMillis,
+		Group: inspect.ShownGroup(g.Name), Kind: inspect.GroupKind(g.Name, g.Shared), State: g.State, Members: g.Members,
+		Receives: g.Receives, OldestMs: g.OldestMillis,
 		OldestDueMs: g.OldestDueMillis, Lag: g.Lag, Lost: g.Expired,
 	}
 	item.Counts = api.Counts{Ready: work - min(work, g.InFlight+g.Dead), InFlight: g.InFlight, Delayed: g.Delayed, OutPerSecond: out.rate}

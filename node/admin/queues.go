@@ -29,7 +29,7 @@ func describedQueue(a *inspect.TopicInfo) api.Queue {
 	body := queueBody(a)
 	body.Settings = settingBodies(a.Settings)
 	body.FormatVersion = a.FormatVersion
-	body.Priorities = priorityBodies(a.Priorities)
+	body.Priorities = a.Priorities.Counts()
 	return body
 }
 
@@ -92,16 +92,6 @@ func (h *handler) queueRedrive(w http.ResponseWriter, r *http.Request) {
 
 // keysByDefault is how many keys are listed without the parameter max.
 const keysByDefault = 20
-
-func priorityBodies(ps *inspect.Priorities) (bodies []api.PriorityCount) {
-	if ps == nil {
-		return nil
-	}
-	for priority, n := range ps.All {
-		bodies = append(bodies, api.PriorityCount{Priority: priority.String(), Waiting: n.Waiting, OldestMs: n.OldestMillis})
-	}
-	return bodies
-}
 
 // keys lists a group's keys with their counts of waiting and running jobs. The
 // parameter "max" limits the number of keys.

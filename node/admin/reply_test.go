@@ -36,8 +36,9 @@ func TestNumbersAreStrings(t *testing.T) {
 		case reflect.Struct:
 			for i := range at.NumField() {
 				f := at.Field(i)
-				tag, _, _ := strings.Cut(f.Tag.Get("json"), ",")
-				bad = append(bad, walk(f.Type, tag)...)
+				if tag, _, _ := strings.Cut(f.Tag.Get("json"), ","); tag != "-" {
+					bad = append(bad, walk(f.Type, tag)...)
+				}
 			}
 		case reflect.Uint64, reflect.Int64:
 			if at == reflect.TypeFor[api.Uint64]() {

@@ -10,35 +10,13 @@ import (
 
 // Stats is the body of /stats. Only what the filter asks for is set.
 type Stats struct {
-	Topics      []TopicStats      `json:"topics,omitempty"`
-	Groups      []GroupStats      `json:"groups,omitempty"`
-	Broker      *api.Broker       `json:"broker,omitempty"`
-	Connections *ConnectionStats  `json:"connections,omitempty"`
-	Delivery    *DeliveryStats    `json:"delivery,omitempty"`
-	Journal     *JournalStats     `json:"journal,omitempty"`
-	Rejected    map[string]uint64 `json:"rejected,omitempty"`
-}
-
-// TopicStats is a topic in /stats, with an item per partition.
-type TopicStats struct {
-	Topic    string           `json:"topic"`
-	Produced uint64           `json:"produced"`
-	Bytes    uint64           `json:"bytes"`
-	Plain    uint64           `json:"plain"`   // publishes without a producer_id
-	Delayed  uint64           `json:"delayed"` // messages that are not due yet
-	Groups   int              `json:"groups"`
-	Items    []PartitionStats `json:"items"`
-}
-
-// PartitionStats is a partition in /stats. Purged and Redriven apply only to a
-// dead-letter topic.
-type PartitionStats struct {
-	Partition int        `json:"partition"`
-	LastSeq   api.Uint64 `json:"last_seq"`
-	Depth     uint64     `json:"depth"`
-	Purged    uint64     `json:"purged"`
-	Redriven  uint64     `json:"redriven"`
-	Damaged   bool       `json:"damaged"`
+	Topics      []inspect.TopicStats `json:"topics,omitempty"`
+	Groups      []GroupStats         `json:"groups,omitempty"`
+	Broker      *api.Broker          `json:"broker,omitempty"`
+	Connections *ConnectionStats     `json:"connections,omitempty"`
+	Delivery    *DeliveryStats       `json:"delivery,omitempty"`
+	Journal     *JournalStats        `json:"journal,omitempty"`
+	Rejected    map[string]uint64    `json:"rejected,omitempty"`
 }
 
 // GroupStats is a group in /stats.
@@ -143,9 +121,7 @@ func (h *handler) stats(w http.ResponseWriter, r *http.Request) {
 	}
 	var body Stats
 	if section == "" {
-		for i := range a.Topics {
-			body.Topics = append(body.Topics, topicStatsBody(&a.Topics[i]))
-		}
+		body.Topics = a.Topics
 		for i := range a.Groups {
 			body.Groups = append(body.Groups, groupStatsBody(&a.Groups[i]))
 		}
@@ -186,23 +162,15 @@ func (b *Stats) section(name string, st *inspect.Stats) bool {
 	return true
 }
 
-func topicStatsBody(t *inspect.TopicStats) TopicStats {
-	b := TopicStats{Topic: t.Name, Produced: t.Produced, Bytes: t.Bytes, Plain: t.Plain, Delayed: t.Delayed, Groups: t.Groups, Items: []PartitionStats{}}
-	for p, v := range t.Partitions {
-		b.Items = append(b.Items, PartitionStats{p, api.Uint64(v.LastSeq), v.Depth, v.Purged, v.Redriven, v.Damaged})
-	}
-	return b
-}
-
 func groupStatsBody(g *inspect.GroupStats) GroupStats {
 	b := GroupStats{
-		Group: shownGroup(g.Name), Topic: g.Topic, State: g.State, Members: g.Members,
+		Group: inspect.ShownGroup(g.Name), Topic: g.Topic, State: g.State, Members: g.Members,
 		Start: g.Start, Lag: g.Lag, Delayed: g.Delayed, InFlight: g.InFlight, Dead: g.Dead,
 		Delivered: g.Delivered, Dropped: g.Dropped, DLQ: g.DLQ, Quarantined: g.Quarantined, Expired: g.Expired, Retries: g.Retries,
 		Cancelled:        g.Cancelled,
 		TooLate:          g.TooLate,
 		OldestDeliveryMs: g.OldestDelivery.Millis(), Items: []GroupPartitionStats{},
-		Kind: groupKind(g.Name, g.Shared), Ready: g.Ready, Blocked: g.Blocked, Receives: g.Receives,
+		Kind: inspect.GroupKind(g.Name, g.Shared), Ready: g.Ready, Blocked: g.Blocked, Receives: g.Receives,
 	}
 	for p, lag := range g.Lags {
 		b.Items = append(b.Items, GroupPartitionStats{p, lag})

@@ -54,7 +54,7 @@ func get(t *testing.T, server *httptest.Server, host, path string) (int, string)
 // diagnostic id. Readiness does not, because the rest is served. Both report
 // what stops everything.
 func TestHealthLevels(t *testing.T) {
-	hit := []inspect.DamageInfo{{Topic: "orders", Partition: 3, DiagnosticID: "x-1", Path: "topics/1/3/1.mqs", Offset: 64, Sequence: 7, What: "bad"}}
+	hit := []api.Damage{{Topic: "orders", Partition: 3, DiagnosticID: "x-1", Path: "topics/1/3/1.mqs", Offset: 64, Sequence: 7, What: "bad"}}
 	three := make([]inspect.PeerInfo, 3)
 	for _, c := range []struct {
 		info           inspect.BrokerInfo

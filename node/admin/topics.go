@@ -43,7 +43,7 @@ func topicBody(t *inspect.TopicInfo) api.Topic {
 	case t.Paused:
 		body.State = api.StatePaused
 	}
-	body.Damaged = append(damageBodies(t.Damaged), damageBodies(t.DeadLettersDamaged)...)
+	body.Damaged = append(t.Damaged, t.DeadLettersDamaged...)
 	for p, h := range t.Held {
 		body.Items = append(body.Items, api.TopicPartition{
 			Partition: uint16(p), FirstSeq: api.Uint64(h.FirstSeq), LastSeq: body.LastSeqs[p], Bytes: h.Bytes,

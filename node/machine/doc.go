@@ -15,7 +15,8 @@
 // Two parts of the state have their own packages below this one: workflows
 // has steps, children and hooks, and recorder has histories. workflow.go and
 // history.go call these packages, which call back into the machine through
-// host.go. Readers get the workflows from View.Workflows.
+// host.go. Readers get the workflows from View.Workflows, and other subjects
+// from the views in view_subjects.go.
 //
 // No turn of the node's event loop may be long, so loops count their work on a
 // meter (package work). A "visit" is the unit of that meter.

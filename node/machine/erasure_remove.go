@@ -199,8 +199,8 @@ func (v ErasureView) NextDeadJob(from op.Origin) (_ op.Sequence, isStray bool) {
 	return r.last, ok && len(e.deadName(r.last, &name)) > 0 && !v.m.isStored(e.letter(r.last))
 }
 
-// doomedJob is ErasureView.Doomed for a job of a shared group, with the tags that its
-// lease has brought, and any others.
+// doomedJob is ErasureView.Doomed for a job of a shared group, with the tags
+// that its lease has brought, and any others.
 func (m *Machine) doomedJob(job op.Origin, more op.OwnerTags) uint32 {
 	g := m.groups.find(job.Group)
 	if g == nil || g.shared == nil || uint16(job.Partition) >= g.partitions {

@@ -49,7 +49,9 @@ func (m *Machine) keepInHistory(g *group) op.LogMillis {
 
 // KeepsSteps reports whether the history of a group has the steps and the
 // results of its workflows.
-func (v HistoryView) KeepsSteps(id op.GroupID) bool { return v.m.keepInHistory(v.m.groups.find(id)) > 0 }
+func (v HistoryView) KeepsSteps(id op.GroupID) bool {
+	return v.m.keepInHistory(v.m.groups.find(id)) > 0
+}
 
 // HistoryRecord is an event of a job's history, which the node must append to
 // the store.

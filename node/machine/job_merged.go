@@ -16,7 +16,8 @@ import (
 // two others, and a third would tell nothing more.
 const mergedTagsMax = 2
 
-// TextMerged follows the description of the job that DuplicateView.MergedJob has found.
+// TextMerged follows the description of the job that DuplicateView.MergedJob
+// has found.
 const TextMerged = " also stands for a publish with another key or none, which had the same name: " +
 	"erase when that job has ended, or set the option accept_loss to cancel that work too"
 

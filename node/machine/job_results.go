@@ -151,4 +151,6 @@ func (v ResultView) Chains() int { return v.m.ends.chains }
 
 // KeepFinished returns the setting keep_finished_ms in force for group id,
 // which must exist.
-func (v ResultView) KeepFinished(id op.GroupID) op.LogMillis { return v.m.keepFinished(v.m.groups.find(id)) }
+func (v ResultView) KeepFinished(id op.GroupID) op.LogMillis {
+	return v.m.keepFinished(v.m.groups.find(id))
+}

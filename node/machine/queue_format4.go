@@ -343,25 +343,6 @@ func (l *loader) keys(r *table.Reader) error {
 	return nil
 }
 
-// NextOfKey returns the message of the same key that follows seq, or 0 if there
-// is none. ready reports whether one receive may lease both at now. It applies
-// to order=key in format 4.
-func (q *QueueView) NextOfKey(seq op.Sequence, now op.LogMillis) (next op.Sequence, ready bool) {
-	key, parked := q.l.keyOf(seq)
-	if key == 0 {
-		return 0, false
-	}
-	x, ok := q.l.after(key, job{seq, parked})
-	if !ok {
-		return 0, false
-	}
-	if x.parked {
-		return x.seq, x.seq > seq
-	}
-	d, _ := q.Delivery(x.seq)
-	return x.seq, d.State == DeliveryWaiting && d.Due <= now
-}
-
 // isParked reports whether message seq waits behind an earlier message of its
 // key. It implements View.Blocked for order=key in format 4.
 func (q *QueueView) isParked(seq op.Sequence) bool {

@@ -276,7 +276,9 @@ func (t *idTable) check() error {
 // MessageIDs returns how many message ids are kept for deduplication in all,
 // and how many of them belong to user. Retry ids are not counted. An expired id
 // still counts until the next op is applied and Sweep has freed it.
-func (v DuplicateView) MessageIDs(user uint32) (all, own int) { return v.m.ids.count, v.m.ids.shares[user] }
+func (v DuplicateView) MessageIDs(user uint32) (all, own int) {
+	return v.m.ids.count, v.m.ids.shares[user]
+}
 
 // MessageIDExpiry returns the log time at which the next message id expires, or
 // 0 if no id is kept.

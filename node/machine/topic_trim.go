@@ -220,7 +220,9 @@ func (v View) FirstSeq(t op.TopicID, p op.PartitionID) op.Sequence {
 
 // HasRemoved reports whether retention has ever removed a record, or any topic
 // was deleted.
-func (v RetentionView) HasRemoved() bool { return v.m.topics.trimmed || v.m.topics.live < len(v.m.topics.pairs) }
+func (v RetentionView) HasRemoved() bool {
+	return v.m.topics.trimmed || v.m.topics.live < len(v.m.topics.pairs)
+}
 
 // DueTo returns the highest sequence up to which no stored message of a
 // partition is still delayed. A message that has just come due counts as

@@ -67,8 +67,8 @@ func (q *QueueView) NextRetry(after Delayed) (Delayed, bool) {
 }
 
 // NextDeferred iterates over the delayed messages that the cursor has deferred,
-// like DelayView.NextDeferred, but leaves out those that are blocked by another job.
-// Due is a delay time in the argument and in the result.
+// like DelayView.NextDeferred, but leaves out those that are blocked by another
+// job. Due is a delay time in the argument and in the result.
 func (q *QueueView) NextDeferred(after Delayed) (Delayed, bool) {
 	if q.c.deferred == nil {
 		return Delayed{}, false

@@ -117,9 +117,6 @@ func (b *Builder) Seal(first Header) (Number, Hash) {
 	return h.Number - 1, h.PrevHash
 }
 
-// Empty reports whether no op was added since Reset.
-func (b *Builder) Empty() bool { return len(b.spans) == 0 }
-
 // Len returns the number of bytes in use, with the write prefix.
 func (b *Builder) Len() int { return len(b.buf) }
 

@@ -145,6 +145,12 @@ type Job struct {
 	// kept: see keep_finished_ms and history_steps.
 	StepsGone bool `json:"steps_gone,omitempty"`
 
+	JobFlow
+}
+
+// JobFlow is the part of a Job that says how far its workflow has come, and
+// what it waits for.
+type JobFlow struct {
 	// Hooks are the on_dead or on_cancel callbacks that the job's end has
 	// triggered, and that have not finished.
 	Hooks []Hook `json:"hooks,omitempty"`

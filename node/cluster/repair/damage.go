@@ -9,7 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/format"
 	"github.com/mortarmq/mortarmq/node/internal/host"
 	"github.com/mortarmq/mortarmq/node/op"
-	"github.com/mortarmq/mortarmq/node/query/inspect"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // Damage is what is known of a damaged partition, see node.Damage.
@@ -93,12 +93,12 @@ func (m *Manager) ForgetTopic(t op.TopicID) {
 
 // Describe converts list to the form that query responses use, with topic names
 // instead of ids.
-func (m *Manager) Describe(list []Damage) []inspect.DamageInfo {
-	var infos []inspect.DamageInfo
+func (m *Manager) Describe(list []Damage) []api.Damage {
+	var infos []api.Damage
 	for _, d := range list {
-		infos = append(infos, inspect.DamageInfo{
+		infos = append(infos, api.Damage{
 			Topic: m.topicName(d.Topic), Partition: uint16(d.Partition), DiagnosticID: d.ID,
-			Path: d.Path, Offset: d.Offset, Sequence: d.Sequence, What: d.What,
+			Path: d.Path, Offset: d.Offset, Sequence: api.Uint64(d.Sequence), What: d.What,
 		})
 	}
 	return infos

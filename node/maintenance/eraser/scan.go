@@ -307,14 +307,15 @@ func (e *Eraser) visitRow() bool {
 // anyErasure returns an erasure of this round, for what belongs to none.
 func (e *Eraser) anyErasure() uint32 { return e.round.erasures[0] }
 
-// doomed is machine.ErasureView.Doomed for the erasures of this round. It also notes
-// which later ones match too.
+// doomed is machine.ErasureView.Doomed for the erasures of this round. It also
+// notes which later ones match too.
 func (e *Eraser) doomed(t op.TopicID, p op.PartitionID, seq op.Sequence, tags ...op.OwnerTag) uint32 {
 	r, first := e.round, e.view.Erasures().Doomed(t, p, seq, tags...)
 	if first == 0 || first > r.upTo {
 		return 0
 	}
-	for later := e.view.Erasures().NextDoomed(first, t, p, seq, tags...); later != 0 && later <= r.upTo; later = e.view.Erasures().NextDoomed(later, t, p, seq, tags...) {
+	erasures := e.view.Erasures()
+	for later := erasures.NextDoomed(first, t, p, seq, tags...); later != 0 && later <= r.upTo; later = erasures.NextDoomed(later, t, p, seq, tags...) {
 		e.view.Work().Visit(1)
 		r.noteOverlap(first, later)
 	}

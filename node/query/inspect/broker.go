@@ -37,7 +37,7 @@ type BrokerInfo struct {
 	JournalStall bool
 	Disk         DiskInfo
 	// Damaged are the damaged partitions, by topic and number.
-	Damaged []DamageInfo
+	Damaged []api.Damage
 	// Limits has the current usage of each limit. It is empty while the node
 	// recovers.
 	Limits []limits.Use
@@ -80,24 +80,9 @@ const (
 
 func (q QuorumState) String() string { return [...]string{"healthy", "soft", "read_only"}[q] }
 
-// DamageInfo describes a damaged partition. The partition accepts no new
-// records, but its readable records are still served.
-type DamageInfo struct {
-	Topic     string
-	Partition uint16
-	// DiagnosticID appears in the log line that locates the damage, and in
-	// every INTERNAL answer that the damage causes.
-	DiagnosticID string
-	// Path, Offset and Sequence locate the first damage that was found.
-	Path     string
-	Offset   int64
-	Sequence uint64
-	What     string
-}
-
 // damageOf returns the entry for partition p in ofTopic, the damaged partitions
 // of a topic. It returns nil if p is not damaged.
-func damageOf(ofTopic []DamageInfo, p uint16) *DamageInfo {
+func damageOf(ofTopic []api.Damage, p uint16) *api.Damage {
 	for i := range ofTopic {
 		if ofTopic[i].Partition == p {
 			return &ofTopic[i]

@@ -9,6 +9,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/query"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // CollectStats asks for the statistics of a topic and its groups, of a group
@@ -176,7 +177,7 @@ func (s *State) collectTopics(f statsFilter, a *Stats) {
 			ts.Plain += v.Plain
 			ts.Delayed += s.view.Delays().DelayedIn(t.ID, op.PartitionID(p))
 			ts.Partitions[p] = PartitionStats{
-				LastSeq: uint64(v.LastSeq), Depth: s.view.Retention().Kept(t.ID, op.PartitionID(p)),
+				Partition: p, LastSeq: api.Uint64(v.LastSeq), Depth: s.view.Retention().Kept(t.ID, op.PartitionID(p)),
 				Purged: v.Purged, Redriven: v.Redriven, Damaged: damageOf(damage, p) != nil,
 			}
 		}
@@ -211,7 +212,7 @@ func (i *Inspector) isUnused(t *machine.TopicView) bool {
 func (t *TopicStats) subtractFloors() {
 	for p, floor := range t.floors {
 		x := &t.Partitions[p]
-		x.Depth = min(x.Depth, x.LastSeq-min(x.LastSeq, floor))
+		x.Depth = min(x.Depth, uint64(x.LastSeq)-min(uint64(x.LastSeq), floor))
 	}
 	t.floors = nil
 }

@@ -195,8 +195,8 @@ func (d *dryRun) sparesCaller(s *State, q *PlanErasure) bool {
 	return true
 }
 
-// doomed stands in for machine.ErasureView.Doomed. The erasure has the number 1. It
-// also notes the topics that have undecided messages.
+// doomed stands in for machine.ErasureView.Doomed. The erasure has the number
+// 1. It also notes the topics that have undecided messages.
 func (d *dryRun) doomed(topic op.TopicID, p op.PartitionID, seq op.Sequence, tags ...op.OwnerTag) uint32 {
 	if d.marks.has[plannedMark{topic, p, seq}] || slices.ContainsFunc(tags, func(tag op.OwnerTag) bool { return d.tags[tag] }) {
 		return 1
@@ -286,7 +286,8 @@ func (d *dryRun) step(s *State) bool {
 
 func (d *dryRun) stepInTopic(s *State, t *machine.TopicView) bool {
 	// Nothing but its tags or a mark makes the record of a log match.
-	isLog := !t.ID.IsTwin() && !s.view.HasSharedReader(t.ID) && s.view.Retention().Kept(t.ID, op.HistoryPartition)+s.view.Retention().Kept(t.ID, op.ResultsPartition) == 0
+	isLog := !t.ID.IsTwin() && !s.view.HasSharedReader(t.ID) &&
+		s.view.Retention().Kept(t.ID, op.HistoryPartition)+s.view.Retention().Kept(t.ID, op.ResultsPartition) == 0
 	if isJob := d.begin.Topic != 0; d.part == 0 && d.row == 0 && d.seq == 0 {
 		if !d.marks.topics[t.ID] && (isLog && (isJob || d.passes > 0) || isJob && d.isQuick) {
 			d.topic = t.ID

@@ -15,7 +15,7 @@ import (
 
 // Hold is a stall reason: the one thing that keeps a group from making progress
 // in a partition.
-type Hold string
+type Hold = string
 
 // The stall reasons, in the order in which they are checked: first those that
 // stop the whole partition, then those that delay its lowest unsettled message.
@@ -47,37 +47,25 @@ const (
 // Explanation says why a group makes no progress in a partition. Group is empty
 // if no group reads the topic.
 type Explanation struct {
-	Topic     string
-	Partition uint16
-	Group     string
-	State     string
-	LastSeq   uint64
-	Holds     Hold   // the stall reason
-	Why       string // the stall reason as a sentence for the operator
-	Sequence  uint64 // the lowest unsettled message, a delayed one only if there is no other; 0 for none
-	Backlog   machine.Backlog
-	Cursor    machine.CursorView
-	Owner     machine.OwnerView
-	Session   session.Explain
-	NextDue   clock.WallMillis // of the earliest redelivery or delayed message, 0 for none
-	Damage    *DamageInfo      // of the partition, nil for none
+	api.Explanation
 
-	Shared      bool
-	Counts      api.Backlog
-	Receives    int         // the number of receive requests that wait in the group
-	Key         string      // a prefix of the blocking key; it is user data, so Why never has it
-	Failure     string      // one line of the error with which jobs fail; it is user data too
-	BlockedBy   uint64      // the sequence of the job that blocks the oldest blocked job, or 0
-	BlockingJob string      // the job id of BlockedBy
-	Priorities  *Priorities // nil if all waiting jobs have the normal priority
-	reading     bool        // a record is being read
+	// These two are user data, so Why never has them.
+	Key     string // a prefix of the blocking key
+	Failure string // one line of the error with which jobs fail
 
-	OldestRunning api.RunningJob  // the group's longest-running job, in any partition
-	InProgress    *api.InProgress // the whole group's use of max_started, or nil if that is not set
+	OldestRunning api.RunningJob // the group's longest-running job, in any partition
+
+	// The facts from which the stall reason follows.
+	backlog machine.Backlog
+	cursor  machine.CursorView
+	holder  machine.OwnerView
+	session session.Explain
+	nextDue clock.WallMillis // of the earliest redelivery or delayed message, 0 for none
+	reading bool             // a record is being read
 }
 
 // owner returns the owner of the partition in words.
-func (x *Explanation) owner() string { return "member " + utoa(uint64(x.Owner.Member)) }
+func (x *Explanation) owner() string { return "member " + utoa(uint64(x.holder.Member)) }
 
 // Explain asks why a group makes no progress in a partition. Without Group, it
 // asks about all groups that read the topic.
@@ -128,8 +116,8 @@ func (q Explain) Answer(s *State, a *[]Explanation) {
 	if len(*a) == 0 && !s.waits {
 		reason, why := s.reasonIdle(HoldNoGroup, "no group reads the topic")
 		*a = append(*a, Explanation{
-			Topic: t.Name, Partition: q.Partition, LastSeq: uint64(s.view.LastSeq(t.ID, op.PartitionID(q.Partition))),
-			Holds: reason, Why: why, Damage: damageOf(s.source.Damage(t.ID), q.Partition),
+			Topic: t.Name, Partition: q.Partition, LastSeq: api.Uint64(s.view.LastSeq(t.ID, op.PartitionID(q.Partition))),
+			Holds: reason, Why: why, Damage: s.damageText(t.ID, q.Partition),
 		})
 	}
 }
@@ -154,50 +142,71 @@ func (i *Inspector) explain(t machine.TopicView, g machine.GroupView, p uint16) 
 	part := op.PartitionID(p)
 	c, _ := i.view.Cursor(g.ID, part)
 	o, _ := i.view.Owner(g.ID, part)
+	s, n := i.sessions.Explain(g.ID, part), i.counts(&g, part, &c)
 	x := Explanation{
-		Topic: t.Name, Partition: p, Group: g.Name, State: i.stateName(g), LastSeq: uint64(c.LastSeq),
-		Cursor: c, Owner: o, Session: i.sessions.Explain(g.ID, part), Damage: damageOf(i.source.Damage(t.ID), p),
-		Shared: g.Shared, Counts: i.counts(&g, part, &c), Receives: i.receives(&g),
+		Topic: t.Name, Partition: p, Group: ShownGroup(g.Name), Kind: GroupKind(g.Name, g.Shared), State: i.stateName(g),
+		Floor: api.Uint64(c.Floor), LastSeq: api.Uint64(c.LastSeq), Lag: c.Unsettled, Dead: c.Dead, Damage: i.damageText(t.ID, p),
+		Owner: api.Uint64(o.Member), OwnershipEpoch: api.Uint64(o.Epoch), LastHeardMs: s.LastHeard.Millis(), Pulling: s.Pulling,
+		Leases: s.Out, OldestDeliveryMs: s.OldestDelivery.Millis(), Waiting: s.Waiting, Receives: i.receives(&g),
+		CreditCount: s.LeftCount, CreditBytes: s.LeftBytes, WindowCount: s.WindowCount, WindowBytes: s.WindowBytes,
+		Ready: n.Ready, Blocked: n.Blocked, Retrying: n.Retrying, Suspended: n.Suspended, HeldJobs: n.HeldJobs,
+		cursor: c, holder: o, session: s,
 	}
-	x.Backlog = i.view.Delays().Backlog(g.ID, part, i.source.LogTime())
+	x.backlog = i.view.Delays().Backlog(g.ID, part, i.source.LogTime())
 	if g.ByKey {
 		// The state machine stores a blocked job as a delayed job that is never
 		// due. Do not report it as delayed.
-		x.Backlog.Delayed = x.Counts.Delayed
-		if next := x.Backlog.Next.Sequence; next != 0 && i.view.Blocked(g.ID, part, next) {
-			x.Backlog.Next = machine.Delayed{}
+		x.backlog.Delayed = n.Delayed
+		if next := x.backlog.Next.Sequence; next != 0 && i.view.Blocked(g.ID, part, next) {
+			x.backlog.Next = machine.Delayed{}
 		}
 	}
-	if again, first := x.Session.NextDue, x.Backlog.Next.Due; again != 0 || first != 0 {
-		x.NextDue = i.wallAt(min(cmp.Or(again, first), cmp.Or(first, again)))
+	if again, first := x.session.NextDue, x.backlog.Next.Due; again != 0 || first != 0 {
+		x.nextDue = i.wallAt(min(cmp.Or(again, first), cmp.Or(first, again)))
 	}
-	x.Sequence = uint64(cmp.Or(x.Backlog.Oldest, x.Backlog.Next.Sequence))
+	x.Sequence = api.Uint64(cmp.Or(x.backlog.Oldest, x.backlog.Next.Sequence))
 	if g.Shared {
 		x.Holds, x.Why = i.reasonShared(t, g, &x)
-		var reading bool
-		x.Priorities, reading = i.priorities(&g, p, p+1)
+		x.Leases, x.Delayed = uint32(n.InFlight), n.Delayed
+		priorities, reading := i.priorities(&g, p, p+1)
 		x.reading = x.reading || reading
+		if priorities != nil {
+			x.Priorities = new(priorities.Counts())
+		}
 	} else {
 		x.Holds, x.Why = i.stallReason(g, &x)
+		x.Delayed = x.backlog.Delayed
+	}
+	x.LeaseEndsMs = (x.session.LeaseEnds + clock.Millisecond - 1).Millis()
+	if x.nextDue != 0 {
+		x.NextDue = api.FormatMillis(uint64(x.nextDue))
 	}
 	return x
+}
+
+// damageText says where a partition is damaged, or returns "".
+func (i *Inspector) damageText(topic op.TopicID, p uint16) string {
+	if d := damageOf(i.source.Damage(topic), p); d != nil {
+		return d.String()
+	}
+	return ""
 }
 
 // stallReason returns the stall reason for one partition of a partitioned
 // group, with a sentence that explains it. It first checks what stops the whole
 // partition, and then what the lowest unsettled message waits for.
 func (i *Inspector) stallReason(g machine.GroupView, x *Explanation) (Hold, string) {
-	s := &x.Session
+	s := &x.session
 	switch {
 	case i.source.JournalStalled():
 		return HoldDiskFull, TextJournalStalled
 	case x.Sequence == 0:
 		return i.reasonIdle(HoldNothing, "everything is settled")
-	case x.Backlog.Oldest == 0:
-		left := clock.Duration(x.NextDue-i.source.Now().Wall) * clock.Millisecond
-		return i.reasonIdle(HoldDelayed, "everything is settled but "+counted(x.Backlog.Delayed, "message")+" with a delay: "+
+	case x.backlog.Oldest == 0:
+		left := clock.Duration(x.nextDue-i.source.Now().Wall) * clock.Millisecond
+		return i.reasonIdle(HoldDelayed, "everything is settled but "+counted(x.backlog.Delayed, "message")+" with a delay: "+
 			"message "+utoa(x.Sequence)+" is due in "+seconds(left))
-	case x.Owner.Away && len(g.Members) > 0 && g.HoldUntil == 0:
+	case x.holder.Away && len(g.Members) > 0 && g.HoldUntil == 0:
 		return HoldReturning, x.owner() + " had messages of the partition under the last leader, and has 10 s to come back: wait"
 	case i.groupState(g) == machine.GroupHeld && !s.Owned:
 		return HoldReturning, "the broker has just started and gives the group's members one second to come back: wait"
@@ -205,8 +214,8 @@ func (i *Inspector) stallReason(g machine.GroupView, x *Explanation) (Hold, stri
 		return HoldNoMembers, "the group has no members: start a consumer"
 	case s.Leaving:
 		return HoldLeaving, "the partition's owner was silent or lost its connection, and is being removed from the group: wait"
-	case x.Owner.Revoking:
-		return HoldRevoking, "the partition is moving from " + x.owner() + " to member " + utoa(uint64(x.Owner.Target)) +
+	case x.holder.Revoking:
+		return HoldRevoking, "the partition is moving from " + x.owner() + " to member " + utoa(uint64(x.holder.Target)) +
 			": the broker waits for the old owner's CONTROL_ACK, at most 10 s, or up to revoke_max_ms while its handlers finish"
 	case !s.Owned || !s.Told:
 		return HoldUntold, x.owner() + " owns the partition but has not been notified yet: its SUB is being answered"
@@ -235,7 +244,7 @@ func (i *Inspector) stallReason(g machine.GroupView, x *Explanation) (Hold, stri
 func (i *Inspector) reasonDelivered(g machine.GroupView, d *machine.DeliveryView, x *Explanation) (Hold, string) {
 	message := "message " + utoa(x.Sequence)
 	state := d.State
-	if state == machine.DeliveryWaiting && x.Session.Waiting == 0 && x.Session.Out > 0 {
+	if state == machine.DeliveryWaiting && x.session.Waiting == 0 && x.session.Out > 0 {
 		state = machine.DeliveryOut // it was redelivered, but that Deliver op is not applied yet
 	}
 	switch state {
@@ -268,7 +277,7 @@ func (i *Inspector) reasonDead(message string) (Hold, string) {
 // reasonDue returns why a message that is due has not been delivered to the
 // partition's owner.
 func (i *Inspector) reasonDue(g machine.GroupView, x *Explanation) (Hold, string) {
-	s := &x.Session
+	s := &x.session
 	message := "message " + utoa(x.Sequence)
 	rec, found := i.source.Record(g.Topic, op.PartitionID(x.Partition), op.Sequence(x.Sequence))
 	size := i.sessions.CreditSize(g.ID, op.PartitionID(x.Partition), &rec)
@@ -312,7 +321,7 @@ func counted(n uint64, thing string) string {
 	return utoa(n) + " " + thing + "s"
 }
 
-func utoa(v uint64) string { return strconv.FormatUint(v, 10) }
+func utoa[N ~uint64](v N) string { return strconv.FormatUint(uint64(v), 10) }
 
 // seconds returns d in seconds with one decimal.
 func seconds(d clock.Duration) string {

@@ -10,6 +10,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session"
 	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // The stall reasons that only a shared group has.
@@ -45,11 +46,11 @@ func (i *Inspector) reasonShared(t machine.TopicView, g machine.GroupView, x *Ex
 	s := sharedStall{i, x, g, part, i.view.Queue(g.ID, part), i.view.Counts(g.ID, part, i.source.LogTime())}
 	if d, ok := s.queue.NextRetry(machine.Delayed{Due: i.source.LogTime() + 1}); ok && i.hasDeadline(d.Due) {
 		due := i.wallAt(d.Due)
-		x.NextDue = min(due, cmp.Or(x.NextDue, due))
+		x.nextDue = min(due, cmp.Or(x.nextDue, due))
 	}
 
 	if blocked := s.counts.OldestBlocked; blocked != 0 && !s.queue.IsOnHold(blocked) {
-		x.BlockedBy = uint64(s.queue.FirstOfKey(blocked))
+		x.BlockedBy = api.Uint64(s.queue.FirstOfKey(blocked))
 	}
 	x.OldestRunning = i.explainShared(&g).OldestRunning
 	x.InProgress = s.inProgress()
@@ -68,7 +69,7 @@ func (s *sharedStall) failureNote(hold Hold) string {
 		s.x.Failure = errorline.Summary(string(s.view.NackText(s.group.ID, s.part, op.Sequence(s.x.Sequence))))
 	}
 	leader := s.explainShared(&s.group)
-	if leader.FailedJob == 0 || s.x.Cursor.Unsettled == 0 {
+	if leader.FailedJob == 0 || s.x.cursor.Unsettled == 0 {
 		return ""
 	}
 	s.x.Failure = cmp.Or(errorline.Summary(string(s.view.NackText(s.group.ID, leader.FailedPartition, leader.FailedJob))), s.x.Failure)
@@ -80,11 +81,11 @@ func (s *sharedStall) reason(t machine.TopicView) (Hold, string) {
 	switch held := s.heldBy(&s.group, n.Ready); {
 	case s.source.JournalStalled():
 		return HoldDiskFull, TextJournalStalled
-	case held.isOfKeys() && s.hasPausedKey(n.OldestReady):
+	case isOfKeys(held) && s.hasPausedKey(n.OldestReady):
 		return HoldKeyLimit, s.message(n.OldestReady) + " is ready, and " + textKeyPaused
 	case held != "":
 		return held, s.whyHeld(held)
-	case s.x.Cursor.Unsettled == 0:
+	case s.x.cursor.Unsettled == 0:
 		return s.reasonIdle(HoldNothing, "everything is settled")
 	case noRoom != "":
 		return holdNoRoom, "jobs wait, because " + noRoom
@@ -92,7 +93,7 @@ func (s *sharedStall) reason(t machine.TopicView) (Hold, string) {
 		// A paused key is only added as a note, because jobs of other keys may
 		// lack a worker, which matters more.
 		hold, why := s.ready()
-		if s.x.Key == "" && s.x.Sequence == uint64(n.OldestReady) && s.hasPausedKey(n.OldestReady) {
+		if s.x.Key == "" && s.x.Sequence == api.Uint64(n.OldestReady) && s.hasPausedKey(n.OldestReady) {
 			why += "; also, " + textKeyPaused
 		}
 		return hold, why
@@ -113,7 +114,7 @@ func (s *sharedStall) reason(t machine.TopicView) (Hold, string) {
 // message records seq as the message that the explanation is about, and returns
 // the text "message SEQ".
 func (s *sharedStall) message(seq op.Sequence) string {
-	s.x.Sequence = uint64(seq)
+	s.x.Sequence = api.Uint64(seq)
 	return "message " + utoa(uint64(seq))
 }
 
@@ -145,7 +146,7 @@ func (s *sharedStall) ready() (Hold, string) {
 		// A delayed job counts as ready once it is due, even if an earlier job
 		// with its key still blocks it.
 		s.findKey(n.OldestReady)
-		s.x.BlockedBy = uint64(s.queue.FirstOfKey(n.OldestReady))
+		s.x.BlockedBy = api.Uint64(s.queue.FirstOfKey(n.OldestReady))
 		return HoldBlocked, message + " cannot start before an earlier one of the same key is settled: it is due" + s.blocker()
 	case s.queue.IsOnHold(n.OldestReady) && n.Ready == 1:
 		return s.behindName(n.OldestReady)
@@ -242,7 +243,7 @@ func (s *sharedStall) inFlight() (Hold, string) {
 		break
 	}
 	left := s.until(first.Due)
-	s.x.Session.LeaseEnds = left
+	s.x.session.LeaseEnds = left
 	return HoldLease, "nothing is ready, and workers have " + counted(s.counts.InFlight, "message") + " in flight: the lease of " +
 		s.message(first.Sequence) + " (attempt " + utoa(uint64(first.Attempts)) + ") " + leaseEnd(left, s.explainShared(&s.group).LeasesHeld)
 }
@@ -264,12 +265,12 @@ func (s *sharedStall) dead() (Hold, string) {
 
 // notDue explains a partition whose messages all wait for a backoff or a delay.
 func (s *sharedStall) notDue() (Hold, string) {
-	if s.x.Counts.HeldJobs > 0 {
-		return HoldHeldJobs, "nothing is ready, with " + counted(s.x.Counts.HeldJobs, "held workflow") + " such as " +
+	if s.x.HeldJobs > 0 {
+		return HoldHeldJobs, "nothing is ready, with " + counted(s.x.HeldJobs, "held workflow") + " such as " +
 			s.message(s.view.Workflows().NextHeld(s.group.ID, s.part, 1)) + ", whose code no longer fits its steps: " +
 			"roll the deploy back or add a patch; mortarmq jobs list --state held has the errors"
 	}
-	delayed := s.x.Backlog.Next
+	delayed := s.x.backlog.Next
 	if retry, ok := s.queue.NextRetry(machine.Delayed{}); ok {
 		d, _ := s.queue.Delivery(retry.Sequence)
 		if d.Suspended {
@@ -286,10 +287,10 @@ func (s *sharedStall) notDue() (Hold, string) {
 // heldNote returns a note about the partition's diverged (held) workflows. It
 // returns "" if there are none, or if they already are the stall reason hold.
 func (s *sharedStall) heldNote(hold Hold) string {
-	if s.x.Counts.HeldJobs == 0 || hold == HoldHeldJobs {
+	if s.x.HeldJobs == 0 || hold == HoldHeldJobs {
 		return ""
 	}
-	return "; the partition also has " + counted(s.x.Counts.HeldJobs, "held workflow") + " (mortarmq jobs list --state held)"
+	return "; the partition also has " + counted(s.x.HeldJobs, "held workflow") + " (mortarmq jobs list --state held)"
 }
 
 // hasDeadline reports whether due is a real due time. It returns false for the

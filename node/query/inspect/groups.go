@@ -5,6 +5,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/machine"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/query"
+	"github.com/mortarmq/mortarmq/wire"
 	"github.com/mortarmq/mortarmq/wire/api"
 )
 
@@ -195,4 +196,24 @@ func (i *Inspector) groupInfo(g machine.GroupView) GroupInfo {
 	info.Held = i.heldBy(&g, info.Counts.Ready)
 	info.Runnable = i.runnable(&g, info.Counts.Ready)
 	return info
+}
+
+// ShownGroup converts a group's internal name to its name in responses, which
+// is "" for a default group.
+func ShownGroup(name string) string {
+	if wire.IsDefaultGroup(name) {
+		return ""
+	}
+	return name
+}
+
+// GroupKind returns the kind of a group in responses.
+func GroupKind(name string, shared bool) string {
+	switch {
+	case wire.IsDefaultGroup(name):
+		return api.KindQueue
+	case shared:
+		return api.KindShared
+	}
+	return api.KindPartitioned
 }

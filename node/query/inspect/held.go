@@ -28,7 +28,7 @@ const (
 
 const textKeyPaused = "its key is paused: mortarmq limits resume"
 
-func (h Hold) isOfKeys() bool {
+func isOfKeys(h Hold) bool {
 	return h == HoldKeyRunningLimit || h == HoldKeyRateLimit || h == HoldKeyLimit
 }
 

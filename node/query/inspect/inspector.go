@@ -7,6 +7,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session"
 	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // Source gives an Inspector the node's state that is neither replicated nor
@@ -54,7 +55,7 @@ type Source interface {
 	// a restore has left to the broker.
 	IsRepeatingErasures() bool
 	// Damage returns the damaged partitions of a topic or .dlq topic.
-	Damage(op.TopicID) []DamageInfo
+	Damage(op.TopicID) []api.Damage
 	// Unreadable returns the message of an INTERNAL answer about a record that
 	// cannot be read. It first logs the damage if that was not done yet, so
 	// that the diagnostic id in the message leads to a log line.

@@ -5,6 +5,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/machine/workflows"
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // retriedMax limits the retried jobs that one lookup by name returns.
@@ -81,7 +82,7 @@ func (s *sharedStall) behindName(seq op.Sequence) (Hold, string) {
 		return HoldBlocked, s.message(seq) + " cannot start before the on_cancel hook of a cancelled job with the same name has ended"
 	}
 	if before.Partition == s.part {
-		s.x.BlockedBy = uint64(before.Sequence)
+		s.x.BlockedBy = api.Uint64(before.Sequence)
 	}
 	// The text omits the job's name, because a caller who may ask for an
 	// explanation may lack the permission to read what publishers have written.

@@ -56,24 +56,12 @@ type JobInfo struct {
 	SuccessorID    wire.JobID // the job that a retry or redrive made of it; Sequence is 0 for none
 	replacementTag wire.JobTag
 
-	Hooks          []api.Hook
-	Restarts       uint32
-	UntakenSignals int // the signals that an ended job never consumed
+	Current string // the id of the job's latest successor, if it was retried
 
-	// The step names in WaitsFor and Parent are read from records, so they are
-	// missing with a Brief lookup.
-	Workflow string // the id of the job's workflow, if it has one
-	Current  string // the id of the job's latest successor, if it was retried
-	WaitsFor *api.Step
-	Parent   *api.Parent
-
-	Children         *api.ChildCounts // counts the children that the suspended workflow waits for
-	NeedsNewerWorker bool
-	Checked          bool
-	Held             *api.Hold // set if it has diverged; Error and Version are missing with Brief
-
-	Budget       *api.BudgetWait // set if the job waits for a rate limit; with a Brief lookup it ignores the job's cost
-	ReportedCost *uint64
+	// A Brief lookup reads no record. So it lacks the step names in WaitsFor
+	// and Parent, and Error and Version in Held, and Budget ignores the job's
+	// cost.
+	api.JobFlow
 
 	// History has the job's history events, if the query asked for them and its
 	// queue keeps a history.

@@ -5,6 +5,7 @@ import (
 	"github.com/mortarmq/mortarmq/node/op"
 	"github.com/mortarmq/mortarmq/node/session"
 	"github.com/mortarmq/mortarmq/wire"
+	"github.com/mortarmq/mortarmq/wire/api"
 )
 
 // PriorityCount counts the jobs of one priority that are ready, blocked or
@@ -111,4 +112,15 @@ func (s *State) awaitPriorities(g *machine.GroupView) *Priorities {
 		s.awaitRead()
 	}
 	return ps
+}
+
+// Counts returns the waiting jobs of each priority, or nil if ps is nil.
+func (ps *Priorities) Counts() (counts []api.PriorityCount) {
+	if ps == nil {
+		return nil
+	}
+	for priority, n := range ps.All {
+		counts = append(counts, api.PriorityCount{Priority: priority.String(), Waiting: n.Waiting, OldestMs: n.OldestMillis})
+	}
+	return counts
 }

@@ -83,19 +83,26 @@ type JournalStats struct {
 
 // TopicStats has the statistics of a topic. A .dlq topic is listed only if it
 // has ever had a record, has a group, or is the topic that the query names.
+// It is also an item of /stats.
 type TopicStats struct {
-	ID         uint16
-	Name       string
-	Twin       bool // it is a .dlq topic
-	Queue      bool
-	Produced   uint64 // records committed
-	Bytes      uint64 // total size of the keys and values of those records
-	Plain      uint64 // publishes without a producer id
-	Delayed    uint64 // messages that are not due yet
-	Named      int    // jobs that have a name
-	Groups     int
-	Partitions []PartitionStats
-	floors     []uint64 // only while collecting: the lowest ack floor of its groups, by partition
+	Name       string           `json:"topic"`
+	Produced   uint64           `json:"produced"` // records committed
+	Bytes      uint64           `json:"bytes"`    // total size of the keys and values of those records
+	Plain      uint64           `json:"plain"`    // publishes without a producer id
+	Delayed    uint64           `json:"delayed"`  // messages that are not due yet
+	Groups     int              `json:"groups"`
+	Partitions []PartitionStats `json:"items"`
+
+	TopicDetails `json:"-"`
+}
+
+// TopicDetails is what only the metrics and the overview use of a TopicStats.
+type TopicDetails struct {
+	ID     uint16
+	Twin   bool // it is a .dlq topic
+	Queue  bool
+	Named  int      // jobs that have a name
+	floors []uint64 // only while collecting: the lowest ack floor of its groups, by partition
 
 	Results      uint64 // the number of job results ever stored
 	ResultBytes  uint64 // current disk usage of job results
@@ -112,11 +119,12 @@ type TopicStats struct {
 // stored messages above the lowest ack floor of its groups. Purged and Redriven
 // are set only for a .dlq topic.
 type PartitionStats struct {
-	LastSeq  uint64
-	Depth    uint64
-	Purged   uint64
-	Redriven uint64
-	Damaged  bool
+	Partition uint16     `json:"partition"`
+	LastSeq   api.Uint64 `json:"last_seq"`
+	Depth     uint64     `json:"depth"`
+	Purged    uint64     `json:"purged"`
+	Redriven  uint64     `json:"redriven"`
+	Damaged   bool       `json:"damaged"`
 }
 
 // GroupStats has the statistics of a group, summed over its partitions.

@@ -17,7 +17,7 @@ type TopicInfo struct {
 	LastSeqs     []uint64
 	// Damaged lists the topic's damaged partitions, and DeadLettersDamaged
 	// those of its .dlq topic.
-	Damaged, DeadLettersDamaged []DamageInfo
+	Damaged, DeadLettersDamaged []api.Damage
 	// Held describes the stored messages of each partition. It is set only in
 	// the answer to DescribeTopic.
 	Held []Held

@@ -62,7 +62,9 @@ func (c *walk) continueMove() {
 		c.end(wire.CodeUnknownGroup, "the queue was deleted")
 		return
 	}
-	seek := func(part op.PartitionID, seq op.Sequence) op.Sequence { return c.view.Retention().NextKept(c.from, part, seq) }
+	seek := func(part op.PartitionID, seq op.Sequence) op.Sequence {
+		return c.view.Retention().NextKept(c.from, part, seq)
+	}
 	c.continueWalk(seek, func(part op.PartitionID, seq op.Sequence) bool {
 		c.work.Visit(1)
 		handled := c.moveOne(part, seq)

@@ -374,7 +374,8 @@ type jobContent struct {
 
 func (d *dispatch) contentOf(rec *format.Record) jobContent {
 	label := d.labelOf(rec.Key, rec.Headers)
-	return jobContent{bytes: rec.ContentSize(), retries: d.gs.view.Declarations().Retries(d.state.Topic, rec.Headers), price: joboption.PriceIn(rec.Headers), label: label}
+	retries := d.gs.view.Declarations().Retries(d.state.Topic, rec.Headers)
+	return jobContent{bytes: rec.ContentSize(), retries: retries, price: joboption.PriceIn(rec.Headers), label: label}
 }
 
 // labelOf returns the label for the lease of a job with this key and these
