@@ -162,7 +162,7 @@ class Line:
 
     def _due(self) -> list[Position]:
         """Return the waits whose requests can be sent together, earliest first."""
-        run, due = self._run, []
+        run, due = self._run, list[Position]()
         for position in sorted(self._positions.copy(), key=lambda each: each.arrival):
             if not position.build or len(due) == _WAITS_MAX:
                 break
