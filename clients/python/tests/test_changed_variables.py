@@ -7,7 +7,10 @@ import logging
 import time
 from collections import defaultdict
 from dataclasses import dataclass
+from types import SimpleNamespace
+from typing import TypedDict
 
+import pydantic
 import pytest
 
 import mortarmq
@@ -55,6 +58,43 @@ class Api:
 
     def get(self):
         self.token = self.token or "secret"
+
+
+@dataclass(slots=True)
+class Order:
+    paid: bool = False
+    total: int = 5
+
+    def pay(self):
+        self.paid = True
+
+
+class Invoice(pydantic.BaseModel):
+    paid: bool = False
+
+
+class State(TypedDict):
+    order: int | None
+
+
+class Proxy:
+    __slots__ = ("target",)
+
+    def __getattr__(self, name):
+        raise RuntimeError("outside a request")
+
+
+def create(state):
+    state["order"] = 17
+
+
+def mail(state):
+    return state["order"]
+
+
+def sign(headers):
+    headers["key"] = current_job().step_key
+    return len(headers)
 
 
 @correct
@@ -177,6 +217,252 @@ async def another_branch_changes_it():
 
     await asyncio.gather(branch("a", 0.1), branch("b", 0))
     return len(done) + len(last)
+
+
+@correct
+def passes_a_client_on():
+    api = Api()
+    step("a", api.get)
+    step("b", lambda client: client.get(), api)
+    return step("c", lambda: api.get())
+
+
+@correct
+def changes_a_row_that_each_run_loads():
+    table = {"paid": False}
+    row, order = dict(table), Order(**table)
+
+    def pay():
+        row["paid"] = order.paid = True
+
+    step("a", pay)
+    return [row["paid"], order.paid]
+
+
+@correct
+def builds_a_row_only_if_it_finds_none():
+    order = {1: Order()}.get(1)
+    if order is None:
+        order = Order()
+    step("a", order.pay)
+    return order.paid
+
+
+@correct
+def counts_in_a_dict_for_a_log():
+    stats = {"sent": 0, "bytes": 0, "all": 2}
+
+    def send(name):
+        stats["sent"] += 1
+        stats["bytes"] = stats["bytes"] + 1
+        stats[name] = stats.get(name, 0) + 1
+
+    for name in "ab":
+        step(name, send, name)
+    log.info("sent %s", stats)
+    return stats["all"]
+
+
+@correct
+def reads_another_attribute():
+    order = Order()
+    step("a", lambda: order.pay())
+    step("b", order.pay)
+    return order.total
+
+
+@correct
+def sets_a_header_in_each_step():
+    headers, given, shared = {"accept": "json"}, {"key": ""}, {"key": ""}
+
+    def prepare():
+        shared["key"] = current_job().step_key
+
+    def call():
+        headers["key"] = current_job().step_key
+        prepare()
+        return len(headers) + len(shared)
+
+    for name in "ab":
+        step(name, call)
+    step("c", sign, given)
+    step("d", sign, given)
+
+
+@correct
+def takes_the_key():
+    state, order = {}, Order()
+
+    def fill():
+        state["order"] = 17
+        return state["order"]
+
+    state["order"] = step("a", fill)
+    order.paid = step("b", order.pay)
+    return [state, order.paid]
+
+
+@correct
+async def merges_the_result():
+    state = {"order": None}
+
+    def fill():
+        state["order"], state["tag"] = 17, "new"
+        return {"order": 17, "tag": "new"}
+
+    state.update(await current_async_job().step("a", fill))
+    return state
+
+
+@correct
+def keeps_a_connection_in_a_dict():
+    state = {"file": None}
+
+    def write():
+        if state["file"] is None:
+            state["file"] = io.StringIO()
+        state["file"].write("a")
+
+    step("a", write)
+    step("b", write)
+
+
+@correct
+def captures_a_proxy():
+    request, model = Proxy(), pydantic.BaseModel
+    return step("a", lambda: len([request, model]))
+
+
+@correct
+async def another_branch_changes_a_key():
+    job, stats = current_async_job(), {"done": 0}
+
+    async def branch(name, delay):
+        await job.step(name, lambda: asyncio.sleep(delay, stats["done"]))
+        stats["done"] += 1
+
+    await asyncio.gather(branch("a", 0.1), branch("b", 0))
+    return stats
+
+
+@mistaken
+def counts_in_a_dict():
+    it = {"sent": 0}
+
+    def send():
+        it["sent"] = it["sent"] + 1
+
+    step("a", send)
+    it["sent"] = it["sent"] + 1
+    return it
+
+
+@mistaken
+def counts_in_a_defaultdict():
+    it = defaultdict(int)
+
+    def send(name):
+        it[name] += 1
+
+    step("a", send, "sent")
+    return dict(it)
+
+
+@mistaken
+def overwrites_a_key():
+    it = {"order": None}
+
+    def fill():
+        it["order"] = 17
+
+    step("a", fill)
+    return step("b", lambda: it["order"])
+
+
+@mistaken
+def updates_a_key():
+    it = {"total": 0}
+    step("a", lambda: it.update(total=5))
+    return it["total"]
+
+
+@mistaken
+def overwrites_a_key_of_an_argument():
+    it = State(order=None)
+    step("a", create, it)
+    return step("b", mail, it)
+
+
+@mistaken
+def overwrites_a_key_in_a_global_helper():
+    it = {"order": None}
+    step("a", lambda: create(it))
+    return it["order"]
+
+
+@mistaken
+def takes_only_one_of_two_keys():
+    it = {"order": None, "tag": None}
+
+    def fill():
+        it["order"], it["tag"] = 17, "new"
+        return 17
+
+    it["order"] = step("a", fill)
+    return it
+
+
+@mistaken
+def merges_another_key():
+    it = {}
+
+    def fill():
+        it["order"] = 17
+        return {"tag": "new"}
+
+    it.update(step("a", fill))
+    return it
+
+
+@mistaken
+def sets_a_header_only_sometimes():
+    it = {"key": ""}
+
+    def call(name):
+        if name == "a":
+            it["key"] = name
+        return it["key"]
+
+    return [step(name, call, name) for name in "ab"]
+
+
+@mistaken
+def assigns_an_attribute():
+    it = Invoice()
+
+    def pay():
+        it.paid = True
+
+    step("a", pay)
+    return it.paid
+
+
+@mistaken
+def adds_an_attribute():
+    it = SimpleNamespace()
+
+    def pay():
+        it.paid = True
+
+    step("a", pay)
+    return vars(it)
+
+
+@mistaken
+def assigns_an_attribute_in_a_method():
+    it = Order()
+    step("a", it.pay)
+    return it.paid
 
 
 @mistaken

@@ -142,11 +142,13 @@ class Step:
         is_watched = job.backend and self._options.get("compare") is not False
         watch = Watch(self._function) if is_watched else None
         running = inside_step(branches.owner, self._name)
+        result = None
         try:
-            return await self._execute(running)
+            result = await self._execute(running)
+            return result
         finally:
             self.facts.pop("changed", None)  # left over from an earlier attempt
-            variable = watch.changed_variable(job, branches.are_many) if watch else ""
+            variable = watch.changed_variable(job, branches.are_many, result) if watch else ""
             if changed := running.changed or variable:
                 self.facts["changed"] = changed
 
