@@ -124,7 +124,7 @@ var rooms = []room{
 	{path: "node/cluster/relay", may: []string{"internal/rarelog", "net", "net/tcp", "node/access/caller", "wire"}},
 	{path: "node/cluster/repair", det: true, may: []string{
 		"clock", "disk", "fault", "node/catchup", "node/cluster/membership", "node/cluster/quorum", "node/format", "node/format/feature",
-		"node/internal/host", "node/op", "node/query/inspect", "node/replica", "node/store", "node/store/inflight", "node/store/segment",
+		"node/internal/host", "node/op", "node/query/inspect", "node/replica", "node/store", "node/store/inflight", "node/store/segment", "wire/api",
 	}},
 	{path: "node/cluster/nodestatus", may: []string{"node/cluster/membership", "wire/lineage"}},
 	{path: "node/config", may: []string{"internal/...", "node/...", "wire", "wire/permission", "github.com/spf13/pflag"}},
