@@ -27,6 +27,7 @@ var analyzer = &analysis.Analyzer{
 var (
 	steps   = []string{library + "/task.Step", library + "/task.StepWith"}
 	fillers = regexp.MustCompile(`\.(Scan|Decode|Unmarshal)$`) // they assign what an argument points to
+	adders  = []string{"maps.Copy", "maps.Insert"}             // they add to their first argument
 )
 
 // source is the syntax of one package.
@@ -51,6 +52,7 @@ func run(pass *analysis.Pass) (any, error) {
 			s.values[variable] = append(s.values[variable], ast.Unparen(value))
 		}
 	}
+	steps := slices.Concat(steps, s.wrappers())
 	isReported := map[ast.Node]bool{}
 	for call := range s.root.Preorder((*ast.CallExpr)(nil)) {
 		if !slices.Contains(steps, s.callee(call.Node())) {
@@ -65,6 +67,25 @@ func run(pass *analysis.Pass) (any, error) {
 		}
 	}
 	return nil, nil
+}
+
+// wrappers returns the package's functions that run their last parameter as a
+// step.
+func (s *source) wrappers() (names []string) {
+	for call := range s.root.Preorder((*ast.CallExpr)(nil)) {
+		last, _ := call.LastChild()
+		argument, isName := last.Node().(*ast.Ident)
+		if !isName || !slices.Contains(steps, s.callee(call.Node())) {
+			continue
+		}
+		for declared := range call.Enclosing((*ast.FuncDecl)(nil)) {
+			f := s.Defs[declared.Node().(*ast.FuncDecl).Name].(*types.Func)
+			if p := f.Signature().Params(); p.Len() > 0 && p.At(p.Len()-1) == s.Uses[argument] {
+				names = append(names, f.FullName())
+			}
+		}
+	}
+	return names
 }
 
 // assignedTo returns the expression that is assigned to target, or nil.
@@ -124,7 +145,7 @@ func (s *source) changesIn(function inspector.Cursor, seen map[ast.Node]bool) (f
 			found = append(found, s.changesIn(closure, seen)...)
 		}
 		whole, isShared := s.pathFrom(at)
-		if s.isWritten(whole) && (!isShared || s.isCreated(variable)) && !s.opensOnDemand(at, variable) {
+		if s.isFilled(whole) && s.isCreated(variable) || s.isWritten(whole) && (!isShared || s.isCreated(variable)) && !s.opensOnDemand(at, variable) {
 			found = append(found, change{at, variable, s.fieldOf(at)})
 		}
 	}
@@ -168,6 +189,17 @@ func (s *source) isWritten(target inspector.Cursor) bool {
 		return target.Parent().Node().(*ast.UnaryExpr).Op == token.AND && fillers.MatchString(s.callee(target.Parent().Parent().Node()))
 	}
 	return false
+}
+
+// isFilled reports whether target is a map or a pointer that a call fills.
+func (s *source) isFilled(target inspector.Cursor) bool {
+	kind, i := target.ParentEdge()
+	if kind != edge.CallExpr_Args {
+		return false
+	}
+	callee := s.callee(target.Parent().Node())
+	_, isPointer := s.TypeOf(target.Node().(ast.Expr)).(*types.Pointer)
+	return isPointer && fillers.MatchString(callee) || i == 0 && slices.Contains(adders, callee)
 }
 
 // isCreated reports whether a literal, or a call of make or new, is assigned to

@@ -7,6 +7,7 @@ import logging
 import time
 from collections import defaultdict
 from dataclasses import dataclass
+from logging import info
 from types import SimpleNamespace
 from typing import TypedDict
 
@@ -588,6 +589,27 @@ async def appends_in_a_branch():
 
     await asyncio.gather(job.step("a", fetch), job.step("b", int))
     return len(it)
+
+
+@mistaken
+def adds_to_a_set_with_a_type():
+    it = set[int]()
+    step("a", lambda: it.add(1))
+    return len(it)
+
+
+@mistaken
+def adds_to_a_list_from_an_assignment_expression():
+    step("count", len, it := [])
+    step("a", lambda: it.append(1))
+    return len(it)
+
+
+@correct
+def logs_with_an_imported_function():
+    it = []
+    step("a", lambda: it.append(1))
+    info("%s", it)  # noqa: LOG015
 
 
 @mistaken

@@ -215,6 +215,11 @@ export const lossy: Record<string, string> = {
   "an id for a later step": `let orderId;
     await job.step("create", () => void (orderId = "order-17"));
     return job.step("ship", () => api.save(orderId))`,
+  "a list that is counted for coverage": `const ids = (api.id(), []);
+    await job.step("create", () => void ids.push(17)); return ids.length`,
+  "a map that inserts on demand": `const byOwner = new Map();
+    await job.step("create", () => void byOwner.getOrInsert("anna", []).push(17));
+    return byOwner.size`,
   "a list": `const receipts = [];
     await job.step("pay", () => {
       if (receipts.length > 1) throw new Error("they are paid");

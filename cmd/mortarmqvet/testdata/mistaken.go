@@ -3,6 +3,7 @@ package handlers
 import (
 	"context"
 	"encoding/json"
+	"maps"
 	"os"
 	"sync"
 
@@ -38,6 +39,29 @@ func decodes(ctx context.Context) int {
 	var o order
 	task.Step(ctx, "a", func(C) (int, error) { return 0, json.Unmarshal(nil, &o) }) // want "of o"
 	return o.Total
+}
+
+func decodesThroughAPointer(ctx context.Context) int {
+	o := new(order)
+	task.Step(ctx, "a", func(C) (int, error) { return 0, json.Unmarshal(nil, o) }) // want "of o"
+	return o.Total
+}
+
+func copiesIntoAMap(ctx context.Context, more map[string]bool) int {
+	sent := map[string]bool{}
+	task.Step(ctx, "a", func(C) (int, error) { maps.Copy(sent, more); return 0, nil }) // want "of sent"
+	return len(sent) + len(more)
+}
+
+type flow struct{}
+
+func (flow) do[T any](ctx C, name string, f func(C) (T, error)) (T, error) {
+	return task.Step(ctx, name, f)
+}
+
+func assignsBehindAWrapper(ctx C) (paid bool) {
+	flow{}.do(ctx, "a", func(C) (int, error) { paid = true; return 0, nil }) // want "of paid"
+	return paid
 }
 
 func setsAResultInAHelper(ctx context.Context) (total int) {

@@ -124,7 +124,10 @@ function mayRepeat(node: Node, scope: Node): boolean {
  */
 function changeAt(node: Node, { mentions }: Variable): Node | undefined {
   if (writerOf(node)) return writerOf(node);
-  let values: AnyNode[] = mentions.flatMap((mention) => valueOf(mention) ?? []);
+  let values: AnyNode[] = mentions
+    .flatMap((mention) => valueOf(mention) ?? [])
+    // A tool for coverage writes `(count++, [])`.
+    .map((value) => (value.type === "SequenceExpression" ? value.expressions.at(-1)! : value));
   for (let member; values.length > 0; node = member) {
     const isObject = values.some(({ type }) => type === "ObjectExpression");
     const isCollection = values.some(
@@ -135,7 +138,7 @@ function changeAt(node: Node, { mentions }: Variable): Node | undefined {
       return parent;
     if (!(member = memberOf(node))) break;
     if ((isObject || isCollection) && writerOf(member)) return writerOf(member);
-    if (isCollection) return callOn(node, /^(push|unshift|add|set)$/);
+    if (isCollection) return callOn(node, /^(push|unshift|add|set|getOrInsert(Computed)?)$/);
     const key = keyOf(member);
     values = values
       .flatMap((value) => (value.type === "ObjectExpression" ? value.properties : []))

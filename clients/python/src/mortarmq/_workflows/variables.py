@@ -18,10 +18,11 @@ _FUNCTIONS = (*_DEFS, ast.Lambda)
 _COMPREHENSIONS = (ast.ListComp, ast.SetComp, ast.DictComp, ast.GeneratorExp)
 _LOOPS = (ast.For, ast.AsyncFor, ast.While, *_COMPREHENSIONS)
 _NEW = (ast.List, ast.Set, ast.Dict, ast.BinOp, *_COMPREHENSIONS)
-_NEW_CALL = re.compile(r"(collections\.)?(list|set|dict|deque|Counter|OrderedDict)\(")
+_NEW_CALL = re.compile(r"(collections\.)?(list|set|dict|deque|Counter|OrderedDict)(\[.*\])?\(")
 _ADDERS = ("append", "appendleft", "extend", "insert", "add", "update")
 _LOG = re.compile(
-    r"print|.*log.*\.(debug|info|warning|error|exception|critical|log)", re.IGNORECASE
+    r"print|debug|info|warning|.*log.*\.(debug|info|warning|error|exception|critical|log)",
+    re.IGNORECASE,
 )
 _WHOLE = object()  # in place of a key: the whole value, or a part that the text does not name
 
@@ -175,7 +176,9 @@ class Variable:
         """Yield the expressions that the function sets it to."""
         for each in (each for each in self._mentions if each.verb == "set"):
             value, (parent, target) = getattr(each.statement, "value", None), each.path[-2:]
-            if isinstance(parent, ast.Tuple) and isinstance(value, ast.Tuple):
+            if isinstance(parent, ast.NamedExpr):
+                value = parent.value
+            elif isinstance(parent, ast.Tuple) and isinstance(value, ast.Tuple):
                 value = dict(zip(parent.elts, value.elts, strict=False)).get(target)
             if value:
                 yield value
