@@ -52,9 +52,10 @@ const (
 	signalNote    = "signal:"
 	resultNote    = "result:"
 	fieldsNote    = "fields:"
-	sentNote      = "sent:"         // the outcome of a publish or a signal outside steps
-	sentMoreNote  = "sent:more"     // a run has sent more than it could record
-	droppedNote   = "sent:dropped:" // a note that stands for no send of the present code
+	sentNote      = "sent:"          // the outcome of a publish or a signal outside steps
+	sentMoreNote  = "sent:more"      // a run has sent more than it could record
+	droppedNote   = "sent:dropped:"  // a note that stands for no send of the present code
+	replacedNote  = "sent:replaced:" // a note in whose place proceeding has sent something else
 )
 
 // noteBytesMax limits the size of the facts.Notes that are saved with one step.

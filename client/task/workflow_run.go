@@ -261,6 +261,9 @@ func (r *run) call(ctx context.Context, f function) ([]byte, error) {
 	if end = r.probe(ctx, end); divergenceIn(end) != nil || r.replay.IsReplaying() && end != errRunAgain {
 		r.withheld.write()
 	}
+	if divergenceIn(end) != nil {
+		r.parkBeforeHold(ctx)
+	}
 	if end == nil {
 		end = r.saveHandled(ctx, err)
 	}

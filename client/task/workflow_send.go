@@ -62,7 +62,7 @@ func (a *App) sendOnce(ctx context.Context, what string, content []any, id strin
 	r.countSending(1)
 	defer r.countSending(-1)
 	target, rest := fmt.Sprintf("%s %q", what, content[0]), fmt.Sprintf("%q", content[1:])
-	earlier, key := r.sends.begin(r.facts.stored, target, rest, id, r.replay.IsReplaying(), r.replay.HasBranches())
+	earlier, key := r.sends.begin(&r.facts, target, rest, id, sendMoment{r.replay.IsReplaying(), r.replay.HasBranches(), r.page.Proceed})
 	if earlier != nil && id == inOutbox {
 		if r.replay.IsReplaying() && !r.page.Proceed {
 			return sent{}, r.diverge(&replay.Divergence{Mismatch: repeatsRow, Cure: sendsCure})
@@ -159,11 +159,14 @@ func (r *run) parkedIn(entry *api.StatusEntry) notes {
 // no call has carried. They also store what proceeding has decided, or else the
 // next run would be held again. A parked note stays in its status, so that a
 // crash between two requests loses none.
-func (r *run) parkingRequests(hasFailed bool) (requests []request) {
+func (r *run) parkingRequests(hasFailed bool) []request {
 	if r.page.Proceed {
 		r.noteSkipped()
 	}
-	unsent := r.facts.unsent("")
+	return r.requestsToPark(r.facts.unsent(""), hasFailed)
+}
+
+func (r *run) requestsToPark(unsent notes, hasFailed bool) (requests []request) {
 	if len(unsent) == 0 {
 		return nil
 	}
@@ -250,7 +253,31 @@ func (r *run) parkAfterFailure(ctx context.Context, err error) {
 		return
 	}
 	r.awaitSends()
-	for _, req := range r.parkingRequests(true) {
+	r.changeAfterEnd(ctx, r.parkingRequests(true))
+}
+
+// parkBeforeHold stores the notes of sends that open waits carry, because
+// proceeding discards those waits.
+func (r *run) parkBeforeHold(ctx context.Context) {
+	all := notes{}
+	for _, c := range r.facts.byStep {
+		if c.step.State == api.StepWaiting && c.step.Kind != api.StepSet {
+			maps.Copy(all, c.facts.Notes)
+		}
+	}
+	maps.DeleteFunc(all, func(key string, _ json.RawMessage) bool { return !strings.HasPrefix(key, sentNote) })
+	if len(all) == 0 {
+		return
+	}
+	for _, entry := range r.page.Status {
+		maps.Copy(all, r.parkedIn(&entry))
+	}
+	maps.Copy(all, r.facts.unsent(sentNote))
+	r.changeAfterEnd(ctx, r.requestsToPark(all, false))
+}
+
+func (r *run) changeAfterEnd(ctx context.Context, requests []request) {
+	for _, req := range requests {
 		// A refusal must not end the run, whose own error settles the job.
 		req.Checked, req.FinalFailures = true, true
 		if r.store.change(ctx, req).Err != nil {
@@ -259,13 +286,13 @@ func (r *run) parkAfterFailure(ctx context.Context, err error) {
 	}
 }
 
-// dropRewound forgets the sends of a failed run if a retry from a step has
-// discarded the call before them.
+// dropRewound forgets the parked sends if a retry from a step has discarded the
+// call before them.
 func (r *run) dropRewound() {
 	var calls map[string]bool
 	for key := range r.facts.unsent(sentNote) {
 		parts := strings.Split(key, ":")
-		if len(parts) != 7 || parts[5] != strconv.Itoa(exactPosition) {
+		if len(parts) != 7 || parts[5] != strconv.Itoa(exactPosition) && !r.page.HasForgotten {
 			continue
 		}
 		if calls == nil {

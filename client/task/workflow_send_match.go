@@ -79,10 +79,16 @@ type sends struct {
 	guesses      []*sendMark
 	isIncomplete bool // an earlier run has sent more than it could record
 	isSettled    bool
-	// mayVary says that the workflow has a note of 0.12.0 or earlier, and so
+	// hasShapes says that the workflow has a note of 0.12.0 or earlier, and so
 	// pairs sends that vary until it restarts.
-	mayVary bool
+	hasShapes bool
+	accepted  map[string]bool // the targets for which an operator has accepted other content
 }
+
+// sendMoment is the state of a run when its function sends something.
+type sendMoment struct{ isReplaying, hasBranches, hasProceeded bool }
+
+func (s *sends) mayVary(m *sendMark) bool { return s.hasShapes || s.accepted[m.target] }
 
 func (s *sends) load(stored notes) {
 	s.positions, s.stable, s.counts = map[sendGroup]int{}, map[sendKind]bool{}, map[bool]int{}
@@ -94,12 +100,16 @@ func (s *sends) load(stored notes) {
 			continue
 		}
 		s.counts[parts[2] == withID]++
-		s.mayVary = s.mayVary || parts[2] != withID && parts[2] != onlyEqual
+		s.hasShapes = s.hasShapes || parts[2] != withID && parts[2] != onlyEqual
+		isReplaced := stored[replacedNote+key] != nil
+		if isReplaced {
+			s.accepted = withEntry(s.accepted, parts[3], true)
+		}
 		if stored[droppedNote+key] == nil {
 			position, _ := strconv.Atoi(parts[5]) // begin has written both numbers
 			m := &sendMark{sendSlot{sendGroup{parts[3], parts[4]}, position}, parts[1], parts[2], key}
 			numbers[m], _ = strconv.Atoi(parts[6])
-			if position == exactPosition {
+			if position == exactPosition || isReplaced {
 				s.exact = append(s.exact, m)
 			} else {
 				s.unused = append(s.unused, m)
@@ -119,15 +129,15 @@ func (s *sends) onReturn(call string) {
 
 // begin returns the outcome with which to skip a send. For a new send, it
 // returns the key of its note instead, which is "" beyond sendsMax.
-func (s *sends) begin(stored notes, target, content, id string, isReplaying, hasBranches bool) (earlier json.RawMessage, key string) {
+func (s *sends) begin(book *factBook, target, content, id string, now sendMoment) (earlier json.RawMessage, key string) {
 	m := &sendMark{content: shortDigest(target+cmp.Or(id, content), 8), shape: onlyEqual}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.positions == nil {
-		s.load(stored)
+		s.load(book.stored)
 	}
 	m.sendGroup = sendGroup{shortDigest(target, 4), shortDigest(s.lastCall, 3)}
-	if s.mayVary {
+	if s.hasShapes {
 		m.shape = shortDigest(strings.Map(dropVarying, content), 2)
 	}
 	hasID := id != ""
@@ -138,7 +148,7 @@ func (s *sends) begin(stored notes, target, content, id string, isReplaying, has
 		s.positions[m.sendGroup]++
 	}
 	number := s.counts[hasID]
-	if earlier = s.match(stored, m, isReplaying, hasBranches); earlier != nil || number >= sendsMax {
+	if earlier = s.match(book, m, now); earlier != nil || number >= sendsMax {
 		return earlier, ""
 	}
 	s.counts[hasID]++
@@ -158,7 +168,8 @@ func dropVarying(r rune) rune {
 	return r
 }
 
-func (s *sends) match(stored notes, m *sendMark, isReplaying, hasBranches bool) json.RawMessage {
+func (s *sends) match(book *factBook, m *sendMark, now sendMoment) json.RawMessage {
+	stored := book.stored
 	for i, note := range s.exact {
 		if note.content == m.content && note.sendGroup == m.sendGroup {
 			s.exact = slices.Delete(s.exact, i, i+1)
@@ -184,7 +195,7 @@ func (s *sends) match(stored notes, m *sendMark, isReplaying, hasBranches bool) 
 	}
 	// A value that varies may by chance equal one that was sent after another
 	// call. So the position comes first, unless branches make it unreliable.
-	if hasBranches || placed == "" {
+	if now.hasBranches || placed == "" {
 		match = cmp.Or(match, equal)
 	}
 	switch planned, isPlanned := s.plan[m.sendSlot]; {
@@ -192,14 +203,16 @@ func (s *sends) match(stored notes, m *sendMark, isReplaying, hasBranches bool) 
 		s.stable[m.kind()] = true
 	case isPlanned:
 		match = planned
-	case isReplaying && !s.isSettled && mayRepeat:
+	case now.isReplaying && !s.isSettled && mayRepeat:
 		m.key = placed
 		s.guesses = append(s.guesses, m)
 		if placed == "" {
 			return json.RawMessage(`{"id":"pending"}`)
 		}
 		return stored[placed]
-	case s.mayVary:
+	case placed != "" && now.hasProceeded:
+		book.note(replacedNote+placed, trueNote)
+	case s.mayVary(m):
 		match = placed // a slow branch may get here after the replay has ended
 	}
 	if !s.use(match) {
@@ -225,12 +238,12 @@ func (s *sends) settle(book *factBook, hasProceeded bool) (mustRerun bool, probl
 	}
 	defer func() { s.guesses = nil }()
 	plan := sendPlan{}
-	if s.mayVary {
+	if s.hasShapes {
 		// If others of a shape have not varied, the rest may be other items.
 		s.pair(plan, (*sendMark).kind, func(m, _ *sendMark) bool { return !s.stable[m.kind()] })
-		groupOf := func(m *sendMark) sendKind { return sendKind{sendGroup: m.sendGroup} }
-		s.pair(plan, groupOf, func(m, note *sendMark) bool { return m.position == note.position })
 	}
+	groupOf := func(m *sendMark) sendKind { return sendKind{sendGroup: m.sendGroup} }
+	s.pair(plan, groupOf, func(m, note *sendMark) bool { return s.mayVary(m) && m.position == note.position })
 	if !slices.ContainsFunc(s.guesses, func(m *sendMark) bool { return m.key == "" || plan[m.sendSlot] != m.key }) {
 		return false, ""
 	}
@@ -257,6 +270,9 @@ func (s *sends) settle(book *factBook, hasProceeded bool) (mustRerun bool, probl
 	}
 	for _, key := range doubtful {
 		book.note(droppedNote+key, trueNote)
+		if slices.ContainsFunc(s.guesses, func(m *sendMark) bool { return m.key == key }) {
+			book.note(replacedNote+key, trueNote)
+		}
 	}
 	s.plan = plan
 	return true, ""

@@ -210,6 +210,134 @@ a job that proceeds past an open wait loses no publish:
     - reach_queue: {ready: 0, in_flight: 0}
     - effects: ["1", "2", "3"]
 
+proceeding past an open wait sends only the new items of a list, each time:
+  needs: [deploys]
+  tasks:
+    mail: *numbered
+    order: {do: [{publish: mail, args: {n: 1}}, {publish: mail, args: {n: 2}}, wait_for_signal: go]}
+  events:
+    - publish: order
+    - {expect: suspended, waits_for: go}
+    - reach: "2"
+    - deploy:
+        mail: *numbered
+        order: {do: [{publish: mail, args: {n: 2}}, {publish: mail, args: {n: 3}}, wait_for_signal: go]}
+    - wake: order
+    - {expect: held, error: sends something else outside steps}
+    - proceed: order
+    - {expect: suspended, waits_for: go}
+    - reach: "3"
+    - reach_queue: {ready: 0, in_flight: 0}
+    - effects: ["1", "2", "3"]
+    - deploy:
+        mail: *numbered
+        order: {do: [{publish: mail, args: {n: 2}}, {publish: mail, args: {n: 4}}, wait_for_signal: go]}
+      version: v3
+    - wake: order
+    - {expect: held, error: sends something else outside steps}
+    - proceed: order
+    - reach: "4"
+    - signal: go
+    - expect: done
+    - reach_queue: {ready: 0, in_flight: 0}
+    - effects: ["1", "2", "3", "4"]
+
+a job that is held for another reason repeats no publish when it proceeds:
+  needs: [deploys]
+  tasks:
+    mail: *mail
+    order: {do: [publish: mail, wait_for_signal: go]}
+  events:
+    - publish: order
+    - {expect: suspended, waits_for: go}
+    - deploy: {mail: *mail, order: {do: [publish: mail, {wait: pause, duration: 10ms}]}}
+    - wake: order
+    - {expect: held}
+    - proceed: order
+    - expect: done
+    - reach_queue: {ready: 0, in_flight: 0}
+    - counts: {mail: 1}
+
+a varying publish before the first call needs to proceed only once:
+  needs: [deploys]
+  tasks:
+    mail: *mail
+    order: {do: [{publish: mail, args: {n: $run}}, {wait: first, duration: 10ms}, {wait: second, duration: 10ms}]}
+  events:
+    - publish: order
+    - {expect: held, error: sends something else outside steps}
+    - proceed: order
+    - expect: done
+    - reach_queue: {ready: 0, in_flight: 0}
+    - counts: {mail: 2}
+
+varying publishes before timers need to proceed only once:
+  needs: [deploys]
+  tasks:
+    mail: *mail
+    order:
+      do:
+        - {step: load, do: [effect: load]}
+        - {publish: mail, args: {n: 100}}
+        - {publish: mail, args: {n: $run}}
+        - {wait: first, duration: 10ms}
+        - {publish: mail, args: {data: {round: 2}, n: $run}}
+        - {wait: second, duration: 10ms}
+        - {wait: third, duration: 10ms}
+  events:
+    - publish: order
+    - {expect: held, error: sends something else outside steps}
+    - proceed: order
+    - expect: done
+    - reach_queue: {ready: 0, in_flight: 0}
+    - counts: {load: 1, mail: 4}
+
+proceeding accepts a varying publish only for its receiver:
+  needs: [deploys]
+  tasks:
+    mail: *mail
+    audit: *audit
+    order:
+      do:
+        - {publish: mail, args: {n: $run}}
+        - wait_for_signal: go
+        - {wait: first, duration: 10ms}
+        - {publish: audit, args: {n: $run}}
+        - {wait: second, duration: 10ms}
+  events:
+    - publish: order
+    - {expect: suspended, waits_for: go}
+    - signal: go
+    - {expect: held, error: sends something else outside steps}
+    - proceed: order
+    - reach: audit
+    - {expect: held, error: sends something else outside steps}
+    - proceed: order
+    - expect: done
+    - reach_queue: {ready: 0, in_flight: 0}
+    - counts: {mail: 2, audit: 2}
+
+a retry from a step repeats a publish of a job that was held:
+  needs: [deploys, retry from a step]
+  tasks:
+    mail: *mail
+    order: &charged {do: [{step: charge, do: [effect: charge]}, publish: mail, wait_for_signal: go, reject: lost]}
+  events:
+    - publish: order
+    - {expect: suspended, waits_for: go}
+    - deploy: {mail: *mail, order: {do: [wait_for_signal: other]}}
+    - wake: order
+    - {expect: held}
+    - {deploy: {mail: *mail, order: *charged}, version: v3}
+    - {expect: suspended, waits_for: go}
+    - signal: go
+    - expect: dead
+    - {retry: order, from_step: charge}
+    - signal: go
+    - expect: dead
+    - reach_queue: {ready: 0, in_flight: 0}
+    - counts: {charge: 2, mail: 2}
+
 a list that has only shrunk sends nothing:
   needs: [deploys]
   tasks:

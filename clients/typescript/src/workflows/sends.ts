@@ -14,7 +14,7 @@ import {
   type Sent,
 } from "../common/sender.js";
 import type { Note, Notebook } from "./notebook.js";
-import type { Status } from "./store.js";
+import type { Status, Step } from "./store.js";
 
 /** How many sends of a workflow are remembered. Those with an id have as many notes of their own. */
 const sendsMax = 1024;
@@ -24,6 +24,8 @@ export const sentPrefix = "sent:";
 const sentMore = `${sentPrefix}more`;
 /** The prefix of a note which says that another note stands for no send of the present code. */
 const droppedPrefix = `${sentPrefix}dropped:`;
+/** The prefix of a note which says that `jobs proceed` has sent something else in another's place. */
+const replacedPrefix = `${sentPrefix}replaced:`;
 /** The prefix of the status keys that keep the notes of sends until a call can carry them. */
 export const parkedPrefix = "mortarmq.sent.";
 const notesPerStatus = 64;
@@ -80,6 +82,8 @@ interface Parking {
   proceeds: boolean;
 }
 
+type ParkingChange = { action: "status"; name: string; version: number; value: Parked };
+
 /** Identifies a send. Its texts are digests, except for the two fixed shapes. */
 interface Mark {
   content: string;
@@ -112,16 +116,39 @@ export function parkedIn(name: string, { value }: Status, restarts: number): [st
 }
 
 /**
- * Yields the changes that store, as statuses, the sends which no call has carried. They also store
+ * Returns the changes that store, as statuses, the sends which no call has carried. They also store
  * what `jobs proceed` has decided, or else the next run would be held again. A parked note stays in
  * its status, so that a crash between two requests loses none.
  */
-export function* parkSends(
+export function parkSends(
   notebook: Notebook,
+  parking: Parking,
+  hasFailed: boolean,
+): Iterable<ParkingChange> {
+  return park(new Map(notebook.unsent("")), parking, hasFailed);
+}
+
+/** Like `parkSends`, for the sends that open waits carry, since `jobs proceed` discards those. */
+export function parkBeforeHold(
+  notebook: Notebook,
+  parking: Parking,
+  steps: Iterable<Step>,
+): Iterable<ParkingChange> {
+  const atRisk = [...steps]
+    .filter(({ state, kind }) => state === "waiting" && kind !== "set")
+    .flatMap(({ facts }) => Object.entries(facts?.notes ?? {}))
+    .filter(([key]) => key.startsWith(sentPrefix));
+  if (atRisk.length === 0) return [];
+  const { statuses = [], restarts } = parking;
+  const parked = [...statuses].flatMap(([name, status]) => parkedIn(name, status, restarts));
+  return park(new Map([...parked, ...notebook.unsent(sentPrefix), ...atRisk]), parking, false);
+}
+
+function* park(
+  unsent: Map<string, Note>,
   { statuses, restarts, proceeds }: Parking,
   hasFailed: boolean,
-): Generator<{ action: "status"; name: string; version: number; value: Parked }> {
-  const unsent = new Map(notebook.unsent(""));
+): Generator<ParkingChange> {
   if (unsent.size === 0) return;
   const kept = new Map<string, [string, Note][]>();
   for (const [name, status] of statuses ?? []) {
@@ -141,9 +168,16 @@ export function* parkSends(
   }
 }
 
-/** Forgets the sends of a failed run if `--from-step` has discarded the call before them. */
-export function dropRewound(notebook: Notebook, steps: Iterable<string>): void {
-  const notes = notebook.unsent(sentPrefix).filter(([key]) => key.split(":")[5] === exact);
+/** Forgets the parked sends if `--from-step` has discarded the call before them. */
+export function dropRewound(
+  notebook: Notebook,
+  steps: Iterable<string>,
+  hasForgotten: boolean,
+): void {
+  const notes = notebook.unsent(sentPrefix).filter(([key]) => {
+    const parts = key.split(":");
+    return parts.length === 7 && (hasForgotten || parts[5] === exact);
+  });
   if (notes.length === 0) return;
   const calls = new Set(["", ...steps].map((name) => digest(name, 6)));
   for (const [key] of notes) {
@@ -164,7 +198,9 @@ export class Sends {
   readonly #guesses = new Map<Mark, string | undefined>();
   readonly #isIncomplete: boolean;
   /** A workflow that has a note of 0.12.0 or earlier pairs sends that vary, until it restarts. */
-  readonly #mayVary: boolean;
+  readonly #hasShapes: boolean;
+  /** The targets for which an operator has accepted other content. */
+  readonly #accepted = new Set<string>();
   readonly #counts = { withId: 0, without: 0 };
 
   constructor(notebook: Notebook) {
@@ -172,12 +208,14 @@ export class Sends {
     this.#isIncomplete = Boolean(notebook.get(sentMore) && !notebook.get(droppedPrefix + sentMore));
     const recorded = notebook.keys(sentPrefix).map((key) => key.split(":"));
     const numbered = recorded.filter(({ length }) => length === 7);
-    this.#mayVary = numbered.some(([, , shape]) => shape !== withId && shape !== onlyEqual);
+    this.#hasShapes = numbered.some(([, , shape]) => shape !== withId && shape !== onlyEqual);
     for (const parts of numbered.toSorted((a, b) => Number(a[6]) - Number(b[6]))) {
       const [, content = "", shape = "", target = "", after = "", position] = parts;
       const key = parts.join(":");
       this.#counts[shape === withId ? "withId" : "without"]++;
-      const notes = position === exact ? this.#exact : this.#unused;
+      const isReplaced = notebook.get(replacedPrefix + key);
+      if (isReplaced) this.#accepted.add(target);
+      const notes = position === exact || isReplaced ? this.#exact : this.#unused;
       if (!notebook.get(droppedPrefix + key))
         notes.set(key, { content, shape, target, after, position: Number(position) });
     }
@@ -226,7 +264,7 @@ export class Sends {
     }
     const mark = {
       content: digest(text, 16),
-      shape: this.#mayVary ? digest(text.replace(varying, ""), 4) : onlyEqual,
+      shape: this.#hasShapes ? digest(text.replace(varying, ""), 4) : onlyEqual,
       target: digest(toJSON([what, content[0]]), 8),
       after: digest(lastCall, 6),
     };
@@ -259,10 +297,16 @@ export class Sends {
     } else if (isReplaying && mayRepeat) {
       this.#guesses.set(mark, placed);
       return placed ? this.#notebook.factsOf(placed).sent : { id: "pending" };
-    } else if (this.#mayVary) {
+    } else if (placed && moment.hasProceeded) {
+      this.#notebook.add(replacedPrefix + placed, true);
+    } else if (this.#mayVary(mark)) {
       match = placed; // a slow branch may get here after the replay has ended
     }
     return match && this.#unused.delete(match) ? this.#notebook.factsOf(match).sent : undefined;
+  }
+
+  #mayVary({ target }: Mark): boolean {
+    return this.#hasShapes || this.#accepted.has(target);
   }
 
   #findExact(mark: Mark, { listReturned }: Moment): string | undefined {
@@ -283,13 +327,16 @@ export class Sends {
    * hold the job, or fills `plan`, with which the handler must run again.
    */
   settle(plan: SendPlan, hasProceeded: boolean): { mustRerun?: true; problem?: string } {
+    if (this.#guesses.size === 0) return {};
     const guesses = [...this.#guesses];
     const pairs = new Map<Mark, string>();
-    if (this.#mayVary) {
-      // If others of a shape have not varied, the rest may be other items.
-      this.#pair(pairs, kindOf, (mark) => !this.#stable.has(kindOf(mark)));
-      this.#pair(pairs, groupOf, (mark, note) => mark.position === note.position);
-    }
+    // If others of a shape have not varied, the rest may be other items.
+    if (this.#hasShapes) this.#pair(pairs, kindOf, (mark) => !this.#stable.has(kindOf(mark)));
+    this.#pair(
+      pairs,
+      groupOf,
+      (mark, note) => this.#mayVary(mark) && mark.position === note.position,
+    );
     this.#guesses.clear();
     if (guesses.every(([mark, key]) => key && pairs.get(mark) === key)) return {};
     const added = new Set(guesses.flatMap(([mark]) => (pairs.has(mark) ? [] : mark.target)));
@@ -303,7 +350,10 @@ export class Sends {
     }
     if (plan.size > 0 || (doubtful.length > 0 && !hasProceeded)) return { problem };
     for (const key of doubtful) this.#notebook.add(droppedPrefix + key, true);
-    for (const [mark] of guesses) plan.set(slotOf(mark), pairs.get(mark) ?? "");
+    for (const [mark, key] of guesses) {
+      if (key && doubtful.includes(key)) this.#notebook.add(replacedPrefix + key, true);
+      plan.set(slotOf(mark), pairs.get(mark) ?? "");
+    }
     return { mustRerun: true };
   }
 

@@ -15,13 +15,21 @@ import type { Grace } from "./grace.js";
 import { Notebook } from "./notebook.js";
 import { Patience, type PatienceOptions } from "./patience.js";
 import { Source } from "./secrets.js";
-import { dropRewound, parkedIn, parkSends, sentPrefix, type Sends } from "./sends.js";
+import {
+  dropRewound,
+  parkBeforeHold,
+  parkedIn,
+  parkSends,
+  sentPrefix,
+  type Sends,
+} from "./sends.js";
 import {
   tryMillis,
   type Answer,
   type Change,
   type RetriedStep,
   type Saved,
+  type Step,
   type Store,
 } from "./store.js";
 import { Turns, type Start } from "./turns.js";
@@ -442,9 +450,18 @@ export class Session {
   }
 
   /** Stores the notes of a failed run's sends that no call has carried, so a retry skips them. */
-  async parkAfterFailure(): Promise<void> {
+  parkAfterFailure(): Promise<void> {
+    return this.#changeAfterEnd(parkSends(this.notebook, this, true));
+  }
+
+  /** Stores the notes of sends that the open waits among `steps` carry, before the job is held. */
+  parkBeforeHold(steps: Iterable<Step>): Promise<void> {
+    return this.#changeAfterEnd(parkBeforeHold(this.notebook, this, steps));
+  }
+
+  async #changeAfterEnd(changes: Iterable<Change>): Promise<void> {
     if (!this.store || this.isDry) return;
-    for (const change of parkSends(this.notebook, this, true)) {
+    for (const change of changes) {
       try {
         await this.store.change(this.delivery.receipt, change);
       } catch {
@@ -454,7 +471,7 @@ export class Session {
   }
 
   /** Loads the notes of `saved`, including those that `parkSends` has stored. */
-  loadNotes({ steps, statuses, restarts, proceeds }: Saved): void {
+  loadNotes({ steps, statuses, restarts, proceeds, hasForgotten }: Saved): void {
     this.notebook.load(steps.values());
     this.statuses = statuses;
     this.restarts = restarts;
@@ -462,7 +479,7 @@ export class Session {
     for (const [name, status] of statuses) {
       for (const [key, note] of parkedIn(name, status, restarts)) this.notebook.add(key, note);
     }
-    dropRewound(this.notebook, steps.keys());
+    dropRewound(this.notebook, steps.keys(), hasForgotten);
   }
 
   /**

@@ -43,6 +43,7 @@ import {
 } from "./retired-calls.js";
 import { sendsCure, type Moment } from "./sends.js";
 import {
+  Diverged,
   Interrupted,
   misfitCure,
   Probed,
@@ -807,6 +808,8 @@ export class Workflow implements Calls {
     // Ignore the rejection here, because a failed write has already set `session.end`.
     if (this.#chunks) await session.flushChunks()?.catch(() => {});
     if (hasFailed() && isFirst && this.stepBegan) await session.parkAfterFailure();
+    if (session.end instanceof Diverged && !session.end.hint && isFirst)
+      await session.parkBeforeHold(this.#loaded?.steps.values() ?? []);
     if (session.end) throw session.end instanceof Interrupted ? session.end.cause : session.end;
     if (this.#failures.hasCatchable)
       await this.#failures.countAllCatchable(handler.status === "fulfilled");

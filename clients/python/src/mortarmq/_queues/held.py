@@ -64,7 +64,8 @@ def begin_send(effect: str, *content: object, id: object = None, is_tracked: boo
         return UNTRACKED
     plan = vars(job).setdefault("send_plan", {})  # it outlasts a rerun of the handler
     sends = job.sends or vars(job).setdefault("sends", Sends(job.notes, plan))  # threads may race
-    moment = job.locate_send() if own and job.locate_send else Moment()
+    locate = job.locate_send if own else None
+    moment = locate() if locate else Moment(has_proceeded=job.saved.proceed)
     # A pool may send for other jobs too, so only an equal send is skipped there, as with an id.
     send = sends.begin((effect, *content[:2]), content[2:], moment, id if own else id or content)
     if send.problem and job.hold_sends:

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from .._values import JSON
 from .._zoned import without_fixed_zones
-from .facts import Notes
+from .facts import Notes, facts_of
 from .saved import PARKED_KEY, Saved
 
 #: How many sends of a workflow are remembered. Those with an id have as many notes of their own.
@@ -28,6 +28,8 @@ SENT = "sent:"
 SENT_MORE = f"{SENT}more"
 # The prefix of a note which says that another note stands for no send of the present code.
 _DROPPED = f"{SENT}dropped:"
+# The prefix of a note which says that `jobs proceed` has sent something else in another's place.
+_REPLACED = f"{SENT}replaced:"
 # The prefixes of the notes in which a run records what `jobs proceed` has decided.
 _DECIDED = ("accepted:", "skipped:")
 # The position in a note that only an equal send after the same call matches. It is for a send with
@@ -115,11 +117,27 @@ def park_sends(notes: Notes, saved: Saved, has_failed: bool = False) -> list[JSO
     They also store what `jobs proceed` has decided, or else the next run would be held again. A
     parked note stays in its status, so that a crash between two requests loses none.
     """
-    unsent, kept, requests = dict(notes.unsent("")), {}, []
-    for name, status in saved.parked.items():
-        restarts, parked = status.get("value") or (None, {})
-        if restarts == saved.restarts:
-            kept[name] = {key: unsent.pop(key) for key in parked if key in unsent}
+    return _park(dict(notes.unsent("")), saved, has_failed)
+
+
+def park_before_hold(notes: Notes, saved: Saved) -> list[JSON]:
+    """Like `park_sends`, for the sends that open waits carry, which `jobs proceed` discards."""
+    waits = (s for s in saved.steps.values() if s["state"] == "waiting" and s["kind"] != "set")
+    carried = (each for wait in waits for each in facts_of(wait).get("notes", {}).items())
+    at_risk = {key: note for key, note in carried if key.startswith(SENT)}
+    parked = {key: note for each in _parked(saved).values() for key, note in each.items()}
+    return _park(parked | dict(notes.unsent(SENT)) | at_risk, saved, False) if at_risk else []
+
+
+def _parked(saved: Saved) -> dict[str, JSON]:
+    values = ((name, status.get("value")) for name, status in saved.parked.items())
+    return {name: value[1] for name, value in values if value and value[0] == saved.restarts}
+
+
+def _park(unsent: JSON, saved: Saved, has_failed: bool) -> list[JSON]:
+    kept, requests = {}, []
+    for name, parked in _parked(saved).items():
+        kept[name] = {key: unsent.pop(key) for key in parked if key in unsent}
     prefixes = (SENT, *_DECIDED) if saved.proceed else SENT
     keys = [key for key in unsent if key.startswith(prefixes)]
     fresh = ((_as_exact(key) if has_failed else key, unsent[key]) for key in keys)
@@ -136,8 +154,9 @@ def park_sends(notes: Notes, saved: Saved, has_failed: bool = False) -> list[JSO
 
 
 def drop_rewound(notes: Notes, saved: Saved) -> None:
-    """Forget the sends of a failed run if `--from-step` has discarded the call before them."""
-    keys = [key for key, _ in notes.unsent(SENT) if key.split(":")[5:6] == [_EXACT]]
+    """Forget the parked sends if `--from-step` has discarded the call before them."""
+    keys = [key for key, _ in notes.unsent(SENT) if key.count(":") == 6]
+    keys = [key for key in keys if saved.has_forgotten or key.split(":")[5] == _EXACT]
     calls = set(map(_digest_call, ("", *saved.steps))) if keys else set()
     for key in keys:
         if key.split(":")[4] not in calls:
@@ -166,12 +185,14 @@ class Sends:
         numbered = sorted((int(parts[6]), parts, key) for parts, key in recorded if len(parts) == 7)
         self._recorded = {parts[1] for _, parts, _ in numbered}
         # A workflow that has a note of such a release keeps that rule until it restarts.
-        self._may_vary = any(parts[2] not in (_WITH_ID, _EQUAL) for _, parts, _ in numbered)
+        self._has_shapes = any(parts[2] not in (_WITH_ID, _EQUAL) for _, parts, _ in numbered)
+        # The targets for which an operator has accepted other content.
+        self._accepted = {parts[3] for _, parts, key in numbered if _REPLACED + key in notes}
         self._counts = Counter(parts[2] == _WITH_ID for _, parts, _ in numbered)
         for _, (_, content, shape, target, after, position, _), key in numbered:
             if _DROPPED + key in notes:
                 continue
-            if position == _EXACT:
+            if position == _EXACT or _REPLACED + key in notes:
                 self._exact[content, (target, after)].append(key)
             else:
                 mark = self._unused[key] = _Mark(content, shape, target, after, int(position))
@@ -190,7 +211,7 @@ class Sends:
             if has_id:
                 mark = _Mark(digest, _WITH_ID, *group, int(_EXACT))
             else:
-                shape = _digest(data.translate(None, _VARYING), 2) if self._may_vary else _EQUAL
+                shape = _digest(data.translate(None, _VARYING), 2) if self._has_shapes else _EQUAL
                 mark = _Mark(digest, shape, *group, self._positions[group])
                 self._positions[group] += 1
             if keys := self._exact.get((digest, group)):
@@ -237,9 +258,14 @@ class Sends:
         elif moment.is_replaying and not self._is_settled and self._may_repeat(mark):
             self._guesses[mark] = placed
             return self._notes.get(placed) if placed else {"job": "pending"}
-        elif self._may_vary:
+        elif placed and moment.has_proceeded:
+            self._notes.add(_REPLACED + placed, True)
+        elif self._may_vary(mark):
             match = placed  # a slow branch may get here after the replay has ended
         return self._notes.get(match) if match and unused.pop(match, None) else None
+
+    def _may_vary(self, mark: _Mark) -> bool:
+        return self._has_shapes or mark.target in self._accepted
 
     def _may_repeat(self, mark: _Mark) -> bool:
         # After a guess, any send may contain a wrong handle.
@@ -255,8 +281,9 @@ class Sends:
             self._is_settled = True
             guesses, self._guesses = self._guesses, {}
             pairs: dict[_Mark, str] = {}
-            if self._may_vary:
+            if self._has_shapes:
                 self._pair(guesses, pairs, by_shape=True)
+            if self._has_shapes or self._accepted:
                 self._pair(guesses, pairs, by_shape=False)
             if all(key and pairs.get(mark) == key for mark, key in guesses.items()):
                 return False, ""
@@ -270,6 +297,8 @@ class Sends:
                 return False, problem
             for key in doubtful:
                 self._notes.add(_DROPPED + key, True)
+                if key in guesses.values():
+                    self._notes.add(_REPLACED + key, True)
             self._plan.update((mark.slot, pairs.get(mark, "")) for mark in guesses)
             return True, ""
 
@@ -282,7 +311,7 @@ class Sends:
         """
         kinds: dict[object, tuple[list[_Mark], list[str]]] = defaultdict(lambda: ([], []))
         for mark in guesses:
-            if mark not in pairs:
+            if mark not in pairs and self._may_vary(mark):
                 kinds[mark.group, by_shape and mark.shape][0].append(mark)
         for key, mark in sorted(self._unused.items(), key=lambda each: each[1].position):
             kinds[mark.group, by_shape and mark.shape][1].append(key)

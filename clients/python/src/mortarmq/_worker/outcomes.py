@@ -29,7 +29,7 @@ from .._job import (
 from .._limits import VALUE_BYTES_MAX
 from .._loop import block_on, log, post_log
 from .._queues.held import HeldJob
-from .._queues.sends import park_sends
+from .._queues.sends import park_before_hold, park_sends
 from .._sentry import is_new_kind, tell_sentry
 from .._values import JSON, to_bytes, to_json
 from .._workflows.costs import deserves_refund
@@ -331,7 +331,8 @@ def _held(job: HeldJob, error: Diverged) -> Nack:
         "is held: %s",
         error,
     )
-    return Nack(error_text(str(error)), diverged=True)
+    parked = tuple(map(to_json, park_before_hold(job.notes, job.saved)))
+    return Nack(error_text(str(error)), diverged=True, step_requests=parked)
 
 
 def _log_handled(workflow: Workflow) -> None:
