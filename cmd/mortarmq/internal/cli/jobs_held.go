@@ -13,12 +13,14 @@ import (
 // proceedWarning is printed before jobs proceed makes a diverged workflow
 // continue under the new code.
 const proceedWarning = "A job that proceeds gives up its open waits, such as one for an approval, even if the answer has come. " +
-	"It takes whatever path the new code takes, and a step that was renamed runs again."
+	"It takes whatever path the new code takes, and a step that was renamed runs again. " +
+	"If a skipped step has changed a variable of its handler, the job continues with the old value."
 
 var jobsProceedCommand = command{name: "jobs proceed", args: "QUEUE [JOB]",
 	summary: "let a diverged workflow, or all matching ones, continue under the new code",
 	run:     withAdmin(jobsProceed), flags: jobsChangeFlags("diverged (held)"), destructive: true, columns: changedJobColumns,
 	details: "With filters: changed.\nEach job abandons its open waits, and a step that was renamed runs again.\n" +
+		"If a skipped step has changed a variable of its handler, the job continues with the old value.\n" +
 		"A rollback or a patch resumes diverged jobs without these effects."}
 
 func jobsProceed(ctx context.Context, c *call, a *admin.Client) error {

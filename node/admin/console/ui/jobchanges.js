@@ -46,7 +46,8 @@ export const rerun = {
 export const proceed = {
   verb: "Proceed", past: "Proceeding", kind: "risky", states: ["held"],
   consequence: () => "A job that proceeds gives up its open waits, such as one for an approval, even if the answer has come. " +
-    "It takes whatever path the new code takes, and a step that was renamed runs again. This cannot be undone.",
+    "It takes whatever path the new code takes, and a step that was renamed runs again. " +
+    "If a skipped step has changed a variable of its handler, the job continues with the old value. This cannot be undone.",
 };
 
 /**
