@@ -37,7 +37,7 @@ func TestWorkflowStepsAndWaits(t *testing.T) {
 	f.equal(f.lookUp(j).WaitsFor.Signal, "go")
 	x := answerTo(f, inspect.Explain{Topic: "q"})[0]
 	f.equal(x.Holds, inspect.HoldSuspended)
-	f.equal(x.NextDue, clock.WallMillis(0))
+	f.equal(x.NextDue, "")
 
 	f.restartCold()
 	f.login("all")
