@@ -459,3 +459,24 @@ test("a simulation warns once if http has seen no request of a job", async (t) =
     assert.equal(warnings.filter((text) => /seen no request/.test(text)).length, sends ? 0 : 1);
   }
 });
+
+for (const [gapSeconds, winner] of [
+  [5, "cancelled"],
+  [20, "worked"],
+] as const) {
+  test(`a step of 10s after a ready signal races one that came ${gapSeconds}s later`, async () => {
+    const race = (job: Job) =>
+      Promise.race([
+        job.waitForSignal("cancel").then(() => "cancelled"),
+        job.waitForSignal("go").then(() => job.step("work", () => sleep(10_000, "worked"))),
+      ]);
+    const scenario = async (sim: Simulation, handle: TaskHandle) => {
+      await handle.signal("go");
+      await sleep(gapSeconds * 1000);
+      await handle.signal("cancel");
+      await sim.run();
+      assert.equal(await handle.result(), winner);
+    };
+    await simulate(race, scenario, { faults: 0 });
+  });
+}

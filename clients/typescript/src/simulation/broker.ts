@@ -11,6 +11,7 @@ import { isLiving, type Entry } from "../testing/entry.js";
 import { lengthOf } from "../testing/order.js";
 import type { Outcome } from "../worker/leases.js";
 import type { Attempt, Program } from "../worker/run.js";
+import { arrivalsPerMilli } from "../workflows/store.js";
 import { batchCut, describeCall, firstLine, secondDelivery } from "./plan.js";
 import { callingWorker, SimulatedWorker, type World } from "./worker.js";
 
@@ -18,6 +19,7 @@ import { callingWorker, SimulatedWorker, type World } from "./worker.js";
 export type WaitUntil = (isOver: () => boolean, timeoutMillis: number) => Promise<void>;
 
 const leaseMillis = 30_000;
+const gapMillisMax = 86_400_000;
 /** The largest size to which the simulation tries cutting a batch of events. */
 const cutsMax = 8;
 const silent: Logger = { warn() {}, error() {}, info() {}, debug() {} };
@@ -43,6 +45,7 @@ export class SimulatedBroker extends MemoryBroker {
   #worker: SimulatedWorker | undefined;
   /** Whether an ancestor of the running job has been cancelled. */
   #isInCancelledTree = false;
+  #lastEvent: { time: number; arrival: number } | undefined;
 
   constructor(registry: Registry, world: World, waitUntil: WaitUntil, hasLogs: boolean) {
     const { standIn } = registry;
@@ -180,6 +183,15 @@ export class SimulatedBroker extends MemoryBroker {
 
   protected override now(): number {
     return this.#world.clock.now;
+  }
+
+  /** Arrivals show the time between events. A limit on each gap keeps them safe integers. */
+  protected override tick(): number {
+    const now = Math.floor(this.now());
+    const millis = Math.min(now - (this.#lastEvent?.time ?? now), gapMillisMax);
+    const arrival = (this.#lastEvent?.arrival ?? 0) + millis * arrivalsPerMilli + 1;
+    this.#lastEvent = { time: now, arrival };
+    return arrival;
   }
 
   protected override logger(): Logger {

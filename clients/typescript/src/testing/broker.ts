@@ -273,6 +273,11 @@ export class MemoryBroker {
     return this.#now;
   }
 
+  /** Returns the `arrival` of an event. A test's steps take real time, so it shows only order. */
+  protected tick(): number {
+    return ++this.#ticks;
+  }
+
   protected isPaused({ queue, key = "" }: TaskCall["options"]): boolean {
     return this.#queues.get(queue)?.limits.isPaused(Buffer.from(key).toString()) ?? false;
   }
@@ -710,7 +715,7 @@ export class MemoryBroker {
     delete entry.job.waitsFor;
     entry.reason = reason;
     if (parent) this.current(parent.job).workflow?.noteDeadlines();
-    entry.endedAt = ++this.#ticks;
+    entry.endedAt = this.tick();
     entry.workflow?.stream.onEnd(state);
   }
 
@@ -779,7 +784,7 @@ export class MemoryBroker {
     entry.workflow ??= new MemoryStore({
       depth: () => entry.depth,
       now: () => this.now(),
-      tick: () => ++this.#ticks,
+      tick: () => this.tick(),
       maxAttempts: () => this.maxAttempts(entry.job),
       cancel: (id) => this.cancelTree(this.current(id), true),
       checkChild: (queue) => this.#checkMaxStarted(this.current(entry.job.id).job, queue),

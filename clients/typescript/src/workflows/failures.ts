@@ -68,6 +68,11 @@ export class Failures {
     return this.#told.size;
   }
 
+  /** Whether the next request would save a failure as caught. */
+  get hasUnsaved(): boolean {
+    return this.#unsaved.size > 0;
+  }
+
   /** Whether this run's failure counts against a step's attempts instead of the job's. */
   get isCounted(): boolean {
     return this.#thrown.size > this.#saves;

@@ -1,8 +1,11 @@
+import { performance } from "node:perf_hooks";
+import { clearTimeout, setTimeout } from "node:timers";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { toJSON } from "../common/payload.js";
 import type { Failures } from "./failures.js";
 import type { Session } from "./session.js";
 import {
+  arrivalsPerMilli,
   isFinal,
   requestBytesMax,
   type Answer,
@@ -13,6 +16,9 @@ import {
 
 /** The number of waits that one request may have. */
 const waitsMax = 256;
+/** How often a run asks about its waits while a step keeps the job from suspending. */
+export const pollMillis = 1000;
+const timerMillisMax = 2 ** 31 - 1;
 
 /** The position of one wait in the line. */
 export interface Position {
@@ -29,11 +35,14 @@ export interface Position {
   needs?: "result" | "throw";
   request?: { build(): Wait; resolve(answer: Promise<Answer>): void };
   isSent?: boolean;
+  /** Whether the wait has been in line while the handler had calls that it does not join. */
+  mayRace?: boolean;
 }
 
 /**
  * Ends concurrent waits in the order in which they became ready before the run. The broker numbers
  * waits in the order of their requests, and they return by those numbers, now and in each replay.
+ * A wait that may be in a race also leaves the handler time to act on the one before it.
  * See docs/design/deploys.md.
  */
 export class Line {
@@ -42,9 +51,16 @@ export class Line {
   readonly #positions = new Set<Position>();
   /** The signals that a wait of this run has consumed, or is about to. */
   readonly #claimed = new Set<PendingSignal>();
+  readonly #untilRest: () => Promise<void>;
   #isSending = false;
+  /** The latest ready wait to have returned, unless the handler has come to rest since. */
+  #last: { arrival: number; returnedAt: number } | undefined;
+  /** Is set from when a wait is held back until the handler comes to rest. */
+  #timer: NodeJS.Timeout | undefined;
 
-  constructor(session: Session, failures: Failures) {
+  /** `untilRest` resolves when the handler has nothing under way except waits. */
+  constructor(session: Session, failures: Failures, untilRest: () => Promise<void>) {
+    this.#untilRest = untilRest;
     this.#session = session;
     this.#failures = failures;
   }
@@ -55,6 +71,17 @@ export class Line {
 
   hasOthersThan(position: Position): boolean {
     return this.#positions.size > Number(this.#positions.has(position));
+  }
+
+  /** Reports whether the handler may still be acting on a wait that became ready earlier. */
+  isEarly(position: Position): boolean {
+    return this.#millisBefore(position) > 0;
+  }
+
+  /** Notes that a wait has got its response, which begins the gap before the next ready wait. */
+  onAnswer({ arrival }: Position): void {
+    if (arrival < Infinity && arrival > (this.#last?.arrival ?? 0))
+      this.#last = { arrival, returnedAt: performance.now() };
   }
 
   /** Finds the position of a wait. If it is ready, it blocks the later waits until `leave`. */
@@ -115,10 +142,44 @@ export class Line {
     // Wait one turn before each request, so that the handler can open the other waits of a race.
     await nextTurn();
     for (let due = this.#due(); due.length > 0; due = this.#due()) {
+      const millis = due[0]!.mayRace ? this.#millisBefore(due[0]!) : 0;
+      if (millis > 0) {
+        this.#holdBack(millis);
+        break;
+      }
       await this.#sendTogether(due);
       await nextTurn();
     }
     this.#isSending = false;
+  }
+
+  /**
+   * Returns what is left of the time that lay between the last wait's event and this one's. A
+   * worker that had been running would have noticed the later event at its next poll at best.
+   */
+  #millisBefore({ arrival }: Position): number {
+    const last = this.#last;
+    if (!last || this.#session.finishing || arrival <= last.arrival || arrival === Infinity)
+      return 0;
+    const gap = Math.max((arrival - last.arrival) / arrivalsPerMilli, pollMillis);
+    return last.returnedAt + gap - performance.now();
+  }
+
+  /**
+   * Advances the line after `millis`, or once the handler is at rest. The pause does not count as
+   * work, because a step's failure reaches the handler only after all work.
+   */
+  #holdBack(millis: number): void {
+    if (!this.#timer) void this.#advanceAtRest();
+    clearTimeout(this.#timer);
+    this.#timer = setTimeout(() => this.#advance(), Math.min(millis, timerMillisMax)).unref();
+  }
+
+  async #advanceAtRest(): Promise<void> {
+    await this.#untilRest();
+    clearTimeout(this.#timer);
+    this.#timer = this.#last = undefined;
+    this.#advance();
   }
 
   /** Returns the waits whose requests can be sent now, earliest first. */
@@ -130,9 +191,11 @@ export class Line {
     // that it is not saved as caught before the handler has seen it.
     const { host, turns } = this.#session;
     const isJoined = (host?.branches.count ?? 1) >= turns.calls;
+    for (const position of all) position.mayRace ||= !isJoined;
     const due: Position[] = [];
     for (const position of all) {
       if (position.isSent || due.length === waitsMax) break;
+      if (due.length > 0 && position.mayRace && position.arrival < Infinity) break;
       if (position.needs === "throw" && isJoined) position.needs = undefined;
       due.push(position);
       if (position.needs) break;
@@ -162,6 +225,7 @@ export class Line {
       const answer = answers.then((all) => all[i]!);
       position.request!.resolve(session.track(session.inOrder(answer)));
       position.request = undefined;
+      this.onAnswer(position);
       if (position.needs) position.isSent = true;
       else this.leave(position);
     }

@@ -393,6 +393,9 @@ export interface Store {
   waitInOrder(receipt: string, waits: Wait[]): Promise<Answer[]>;
 }
 
+/** An `arrival` is a time in milliseconds multiplied by this, plus a number that breaks ties. */
+export const arrivalsPerMilli = 4096;
+
 /** Implements `waitInOrder` for a store without round trips. */
 export async function waitInTurn(store: Store, receipt: string, waits: Wait[]): Promise<Answer[]> {
   const answers: Answer[] = [];

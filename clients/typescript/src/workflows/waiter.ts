@@ -5,7 +5,7 @@ import { findTracer } from "../common/tracing.js";
 import type { Branches } from "./branches.js";
 import { spendingOf } from "./costs.js";
 import type { Failures } from "./failures.js";
-import { Line, type Position } from "./line.js";
+import { Line, pollMillis, type Position } from "./line.js";
 import type { Replay } from "./replay.js";
 import { Interrupted, type Session } from "./session.js";
 import {
@@ -42,7 +42,6 @@ export interface WaitPlan {
 
 type Reply = Pick<Wait, "offer" | "set_aside">;
 
-const pollMillis = 1000;
 const lingerMillis = 2000;
 
 /**
@@ -72,7 +71,7 @@ export class Waiter {
     this.#replay = replay;
     this.#session = session;
     this.#failures = failures;
-    this.#line = new Line(session, failures);
+    this.#line = new Line(session, failures, () => this.#untilRest());
   }
 
   /**
@@ -215,10 +214,11 @@ export class Waiter {
     };
     // A request that only gets a signal offered cannot end its wait, so it needs no turn.
     const getsOffer = wait.check && position.signal && (!wait.offer || wait.set_aside);
+    const isEarly = this.#line.isEarly(position) && !this.#replay.isGated;
     let answer: Promise<Answer>;
     if (!wait.hold) {
       answer = session.suspend(change, `the job waits for "${wait.name}"`, saveFailures);
-    } else if (this.#mustLineUp(position) && !getsOffer) {
+    } else if ((this.#mustLineUp(position) || isEarly) && !getsOffer) {
       answer = this.#line.send(position, () => ({ ...wait, facts: facts() }));
     } else {
       answer = session.work(() =>
@@ -226,6 +226,7 @@ export class Waiter {
       );
     }
     const { step } = await answer;
+    if (step!.state !== "waiting") this.#line.onAnswer(position);
     if (isNew) session.onNewStep();
     return step!;
   }
@@ -291,8 +292,6 @@ export class Waiter {
    */
   async #untilStalled(): Promise<void> {
     const session = this.#session;
-    const mayGoOn = () =>
-      !session.isOver && !session.end && performance.now() - session.lastCallEnded < lingerMillis;
     // The waits in line are not parked, so they would not wake the job.
     const hasReady = () =>
       !session.isOver && !session.end && !this.#line.isEmpty && !this.#replay.isGated;
@@ -301,11 +300,30 @@ export class Waiter {
       !session.isOver && !session.end && this.#open.size > 0 && count > this.#open.size;
     do {
       await session.untilIdle();
-      while ((this.#mayBeAbandoned() && mayGoOn()) || hasReady()) {
+      while ((this.#mayBeAbandoned() && this.#mayGoOn()) || hasReady()) {
         await sleep(20);
         await session.untilIdle();
       }
     } while (await session.awaitBranch(isBusy));
+  }
+
+  /**
+   * Resolves when the handler has only waits under way. A failure that it has just got may still be
+   * on its way out of the handler, so the next wait must not save it as caught yet.
+   */
+  async #untilRest(): Promise<void> {
+    const isFailing = () =>
+      this.#failures.hasUnsaved && Math.max(0, ...this.#open.values()) < this.#failures.told;
+    await this.#session.untilIdle();
+    while (isFailing() && !this.#hasLingered && !this.#session.finishing && this.#mayGoOn()) {
+      await sleep(20);
+      await this.#session.untilIdle();
+    }
+  }
+
+  #mayGoOn(): boolean {
+    const { isOver, end, lastCallEnded } = this.#session;
+    return !isOver && !end && performance.now() - lastCallEnded < lingerMillis;
   }
 
   #mayBeAbandoned(): boolean {
