@@ -1,15 +1,23 @@
 """Waits that became ready while no worker ran. The shared rules are in the conformance suite."""
 
 import asyncio
+import contextvars
+import threading
+import time
+from concurrent import futures
+
+import pytest
 
 import mortarmq
+from mortarmq._job import Diverged
 from mortarmq._workflows.run import Run
 from mortarmq.testing import Broker
 
 WAITS = 260
 
 
-def test_ready_waits_share_requests(mortarmq_broker: Broker, monkeypatch) -> None:
+@pytest.mark.parametrize("join", ["gather", "nested", "group"])
+def test_ready_waits_share_requests(join: str, mortarmq_broker: Broker, monkeypatch) -> None:
     """Goal: keeping their order takes no round trip for each wait."""
     app, sizes, post = mortarmq.App(), [], Run.post
 
@@ -26,7 +34,17 @@ def test_ready_waits_share_requests(mortarmq_broker: Broker, monkeypatch) -> Non
         async def take(n: int) -> None:
             order.append(await job.wait_for_signal(f"s{n}"))
 
-        await asyncio.gather(*map(take, range(WAITS)))
+        async def take_two(n: int) -> None:
+            await asyncio.gather(take(n), take(n + 1))
+
+        if join == "gather":
+            await asyncio.gather(*map(take, range(WAITS)))
+        elif join == "nested":
+            await asyncio.gather(*map(take_two, range(0, WAITS, 2)))
+        else:
+            async with asyncio.TaskGroup() as group:
+                for n in range(WAITS):
+                    group.create_task(take(n))
         return order
 
     with app.client:
@@ -62,3 +80,122 @@ def test_a_cancelled_failure_blocks_no_later_wait() -> None:
         handle.signal("go", "first")
         fake.drain(raise_errors=False)
         assert handle.result() == ["first"]
+
+
+async def race(*calls) -> object:
+    rivals = [asyncio.create_task(call) for call in calls]
+    [winner], losers = await asyncio.wait(rivals, return_when=asyncio.FIRST_COMPLETED)
+    for loser in losers:
+        loser.cancel()
+    return winner.result()
+
+
+def after_backlog(app: mortarmq.App, task, *events: str | float, suspends: bool = True) -> object:
+    """Return the result of a job that gets signals, and pauses between them, without a worker."""
+    with app.client:
+        handle = task.publish()
+        if suspends:
+            with app.worker():
+                while handle.info().state != "suspended":
+                    time.sleep(0.02)
+        for event in events:
+            if isinstance(event, str):
+                handle.signal(event, event)
+            else:
+                time.sleep(event)
+        with app.worker():
+            return handle.result(timeout=30)
+
+
+def test_a_long_step_loses_to_a_cancel(mortarmq_broker: Broker) -> None:
+    """Goal: a head start lasts only as long as the time between the two events."""
+    app, is_decided = mortarmq.App(), asyncio.Event()
+
+    @app.task(attempts=1)
+    async def export() -> object:
+        job = mortarmq.current_async_job()
+
+        async def work() -> None:
+            await job.wait_for_signal("start")
+            await job.step("long", is_decided.wait)
+
+        working = asyncio.create_task(work())
+        winner = await race(asyncio.wait([working]), job.wait_for_signal("cancel"))
+        is_decided.set()
+        await working
+        await job.wait("replay", "50ms")
+        return winner == "cancel"
+
+    assert after_backlog(app, export, "start", 0.3, "cancel") is True
+
+
+@pytest.mark.parametrize("suspends", [True, False])
+def test_a_race_inside_a_join_keeps_its_winner(suspends: bool, mortarmq_broker: Broker) -> None:
+    """Goal: the loser is cancelled before it has an order, and loses in the replay too."""
+    app = mortarmq.App()
+
+    @app.task(attempts=1)
+    async def decide() -> object:
+        job = mortarmq.current_async_job()
+
+        async def veto() -> str:
+            await job.wait_for_signal("reject")
+            await asyncio.sleep(0.02)
+            return await job.step("audit", lambda: "rejected")
+
+        [winner] = await asyncio.gather(race(job.wait_for_signal("approve"), veto()))
+        await job.wait("replay", "50ms")
+        return winner
+
+    assert after_backlog(app, decide, "reject", 2, "approve", suspends=suspends) == "rejected"
+
+
+def test_a_cancelled_loser_does_not_swallow_its_signal() -> None:
+    """Goal: the job diverges as with a running worker, and does not pass over the rejection."""
+    app = mortarmq.App()
+
+    @app.task(attempts=1)
+    async def stages() -> list[object]:
+        wait = mortarmq.current_async_job().wait_for_signal
+        return [
+            await race(wait(who), wait("reject", step=f"reject {who}"))
+            for who in ("manager", "finance")
+        ]
+
+    with app.testing() as fake:
+        handle = stages.publish()
+        for name in "manager", "reject", "finance":
+            handle.signal(name, name)
+        with pytest.raises(Diverged, match="would take the signal of 'reject finance'"):
+            fake.drain()
+
+
+def test_a_thread_gets_a_head_start(mortarmq_broker: Broker) -> None:
+    app, is_working = mortarmq.App(), threading.Event()
+
+    @app.task(attempts=1)
+    def decide() -> object:
+        job = mortarmq.current_job()
+
+        def veto() -> str:
+            job.wait_for_signal("reject")
+            return job.step("audit", lambda: time.sleep(0.2) or "rejected")
+
+        def open_waits() -> None:
+            # A running step keeps the first wait from suspending the job on its own.
+            is_working.set()
+            time.sleep(1)
+
+        def after_step_began(call) -> object:
+            is_working.wait()
+            return call()
+
+        with futures.ThreadPoolExecutor() as pool:
+            rivals = [
+                pool.submit(contextvars.copy_context().run, after_step_began, call)
+                for call in (lambda: job.wait_for_signal("approve"), veto)
+            ]
+            job.step("open", open_waits)
+            return next(futures.as_completed(rivals)).result()
+
+    assert after_backlog(app, decide, "reject", 2, "approve") == "rejected"

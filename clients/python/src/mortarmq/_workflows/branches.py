@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import re
+import sys
 import threading
 from collections.abc import Callable
+from concurrent import futures
 from typing import Any
 
 from .._queues.held import HeldJob
@@ -21,6 +23,7 @@ BRANCH_SECONDS = 5
 _RESTS = re.compile(r"asyncio\.(locks\.|queues\.|tasks\._wait)|(asyncio|anyio)\..*\.__aexit__")
 _JOINS = re.compile(r"(asyncio\.taskgroups|anyio\..*)\.__aexit__")
 _SLEEPS = re.compile(r"asyncio\.tasks\.sleep")
+_THREAD_JOINS = (futures.Future.result.__code__, threading.Thread.join.__code__)
 
 
 class Branches:
@@ -67,13 +70,25 @@ class Branches:
         """
         root = self.root
         awaited = getattr(root, "_fut_waiter", None)
-        if not (awaited and isinstance(root, asyncio.Task)):
-            return None
-        is_join = isinstance(awaited, asyncio.Task) or hasattr(awaited, "_children")
-        if not (is_join or waits_in(root, _JOINS)):
+        if not (awaited and isinstance(root, asyncio.Task) and _is_in_join(root)):
             return None
         earlier = asyncio.all_tasks(root.get_loop())
         return lambda branch: awaited.done() and branch not in earlier
+
+    def joiner_of(self, branch: object) -> object:
+        """Return the outermost branch that joins `branch`, or `branch` itself if none does.
+
+        Branches with the same joiner do not race each other.
+        """
+        if not isinstance(branch, asyncio.Task):
+            return self.root if _thread_is_in_join(self.root) else branch
+        seen = {branch}  # tasks that await each other form a cycle
+        while len(waiters := getattr(branch, "_asyncio_awaited_by", None) or ()) == 1:
+            [waiter] = waiters
+            if branch is self.root or waiter in seen or not _is_in_join(waiter):
+                break
+            seen.add(branch := waiter)
+        return branch
 
     def any_task_is_busy(self) -> bool:
         """Report whether a task that has made a workflow call before is busy with other work."""
@@ -105,6 +120,24 @@ class Branches:
         if future in self._reporters and waits_in(future, _SLEEPS):
             return False
         return not waits_in(future, _RESTS) and self._is_busy(awaited)
+
+
+def _is_in_join(task: asyncio.Task[Any]) -> bool:
+    awaited = getattr(task, "_fut_waiter", None)
+    is_join = isinstance(awaited, asyncio.Task) or hasattr(awaited, "_children")
+    return is_join or waits_in(task, _JOINS)
+
+
+def _thread_is_in_join(thread: object) -> bool:
+    frame = sys._current_frames().get(thread) if isinstance(thread, int) else None
+    # Only the innermost calls count. The handler itself may run inside a join of the worker's.
+    while frame and frame.f_globals.get("__name__") in ("threading", futures.Future.__module__):
+        if frame.f_code is futures.wait.__code__:
+            return bool(frame.f_locals["return_when"] != futures.FIRST_COMPLETED)
+        if frame.f_code in _THREAD_JOINS:
+            return True
+        frame = frame.f_back
+    return False
 
 
 def waits_in(task: asyncio.Task[Any], functions: re.Pattern[str]) -> bool:

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from .._clock import monotonic
 from .._values import JSON, to_json
 from .branches import BRANCH_SECONDS
+from .head_start import HeadStart
 from .run import Run
 from .turns import Bell
 
@@ -55,9 +56,12 @@ class Line:
         self._claims: dict[int, Position] = {}
         self._failure: Position | None = None  # the last wait that has ended with a failure
         self._sender: dict[None, Position] = {}  # `setdefault` makes it a lock for any branch
+        self._head_start = HeadStart(run)
+        self._is_delayed = False  # whether the head start has kept the next wait back
 
     def is_alone(self, position: Position) -> bool:
-        return len(self._positions) <= (position in self._positions)
+        has_others = len(self._positions) > (position in self._positions)
+        return not (has_others or self._head_start.delays(position.arrival, position.branch))
 
     @contextlib.contextmanager
     def join(self, fields: JSON, needs_request: bool) -> Iterator[Position]:
@@ -109,6 +113,9 @@ class Line:
     def on_call_end(self, branch: object) -> None:
         if (failure := self._failure) and failure.branch == branch:
             failure.is_over = True
+        self._head_start.on_call_end(branch)
+        if self._is_delayed:
+            self._wake_one()
 
     async def send(self, position: Position, build: Callable[[], JSON]) -> JSON:
         """Send the request that `build` returns, after those of the waits that were ready earlier.
@@ -145,7 +152,19 @@ class Line:
 
     def _can_send(self) -> bool:
         positions = reversed(list(self._positions))  # the last to join is the last to be ready
-        return not self._sender and all(each.build or each is self._failure for each in positions)
+        if self._sender or not all(each.build or each is self._failure for each in positions):
+            return False
+        self._is_delayed = self._is_too_early()
+        return not self._is_delayed
+
+    def _is_too_early(self) -> bool:
+        """Report whether the next wait would cut short the head start of an earlier one."""
+        run, lined_up = self._run, [each for each in list(self._positions) if each.build]
+        first = min(lined_up, key=lambda each: each.arrival, default=None)
+        if not (first and self._head_start.delays(first.arrival, first.branch)):
+            return False
+        is_at_rest = len(run.calls) <= len(run.resting.union(lined_up))
+        return not is_at_rest or self._head_start.is_in_use()
 
     def _is_blocked_by_failure(self) -> bool:
         """Report whether a failure has its response, and the handler has not acted on it yet.
@@ -162,10 +181,14 @@ class Line:
 
     def _due(self) -> list[Position]:
         """Return the waits whose requests can be sent together, earliest first."""
-        run, due = self._run, list[Position]()
+        run, due, joiners = self._run, list[Position](), set[object]()
         for position in sorted(self._positions.copy(), key=lambda each: each.arrival):
             if not position.build or len(due) == _WAITS_MAX:
                 break
+            if position.arrival < math.inf:
+                joiners.add(run.branches.joiner_of(position.branch))
+                if len(joiners) > 1:  # it may race the earlier ones, which get a head start
+                    break
             # A failure cannot lose a race if the handler joins its calls. It is then raised last,
             # so that it is not saved as caught before the handler has seen it. Nobody can see
             # whether threads are joined.
@@ -210,6 +233,8 @@ class Line:
             awaited = [(position, answer) for position, answer in pairs if position.build]
             for position, answer in awaited:
                 run.note_order(position.branch, answer.get("order", 0))
+        if ready := [position for position, _ in awaited if position.arrival < math.inf]:
+            self._head_start.begin(ready[-1].arrival, ready[-1].branch)
         for position, answer in awaited:
             position.build = None
             if not position.needs:
