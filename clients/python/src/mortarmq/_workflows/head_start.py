@@ -17,6 +17,8 @@ from .run import Run
 _ARRIVALS_PER_SECOND = 4096 * 1000
 # Nobody can see whether a thread is about to make a call, so it gets this long to do so.
 _THREAD_SECONDS = 0.05
+# Events that came almost together still leave the first branch the time for a quick step.
+_MIN_SECONDS = 1.0
 
 
 class HeadStart:
@@ -50,6 +52,8 @@ class HeadStart:
         job, gap = self._run.job, (arrival - self._arrival) / _ARRIVALS_PER_SECOND
         if gap > 0 and job.backend and job.backend.is_fake and not job.is_simulated:
             gap = BRANCH_SECONDS  # a fake's arrivals have an order, but no times
+        elif gap > 0:
+            gap = max(gap, _MIN_SECONDS)
         is_early = monotonic() < self._began + gap
         return is_early and self._run.branches.joiner_of(branch) != self._joiner
 
