@@ -84,7 +84,7 @@ class Branches:
             return self.root if _thread_is_in_join(self.root) else branch
         seen = {branch}  # tasks that await each other form a cycle
         while len(waiters := getattr(branch, "_asyncio_awaited_by", None) or ()) == 1:
-            [waiter] = waiters
+            waiter: asyncio.Task[Any] = next(iter(waiters))
             if branch is self.root or waiter in seen or not _is_in_join(waiter):
                 break
             seen.add(branch := waiter)
