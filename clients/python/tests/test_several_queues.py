@@ -24,7 +24,7 @@ from mortarmq._worker import joint, receiver, slots
 from mortarmq.testing import Broker
 
 ROOT = Path(__file__).parents[3]
-LAST_WITHOUT_JOINT_RECEIVE = "828f3d686379e76d0448615418f6559eba76a166"
+RELEASE = "9c614c603"
 WARNING = "take turns instead of keeping their listed order"
 
 NOT_IMPLEMENTED = (501, b"<html>")
@@ -313,11 +313,11 @@ def leader_of(nodes: dict[int, dict[str, str]]) -> int:
 
 @pytest.mark.timeout(600)
 def test_old_and_new_workers_through_failovers(start: Start) -> None:
-    """Goal: workers of 0.9.0 and of today share queues while leaders die, and lose no attempt.
+    """Goal: workers of 0.12.0 and of today share queues while leaders die, and lose no attempt.
 
     Each job has a single attempt, so a lease that is lost makes it a dead letter.
     """
-    archive = ["git", "-C", ROOT, "archive", f"{LAST_WITHOUT_JOINT_RECEIVE}:clients/python/src"]
+    archive = ["git", "-C", ROOT, "archive", f"{RELEASE}:clients/python/src"]
     Path("old").mkdir()
     subprocess.run(["tar", "-xCold"], input=subprocess.check_output(archive), check=True)
     Path("fleet.py").write_text(FLEET)
