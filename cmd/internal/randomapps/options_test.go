@@ -32,7 +32,7 @@ var notDrawn = map[string]string{
 	"it decides what a worker serves or when it ends, and not how a job runs": `worker.queues worker.group worker.order worker.must_exist
 		worker.group_must_exist worker.latest worker.signals worker.reload worker.prune worker.dry_run worker.until_end worker.env_file`,
 	"it needs a change of code, which the conformance suite has": `task.former_names task.shared_with task.retired_calls task.retired_patches
-		step.compare publish.compare child.skip_compare`,
+		step.compare step.skip_compare publish.compare child.skip_compare`,
 	"it only converts a value":                    "step.encode step.decode",
 	"it needs no broker":                          "app.eager",
 	"it needs a database: see .ci/clients outbox": "publish.outbox publish.using",

@@ -146,7 +146,9 @@ func TestChanges(t *testing.T) {
 	set("delivery_lease_ms", "1ms", "is out of range")
 	set("delivery_lease_ms", "2m", "set on the topic")
 	p.open("group?topic=orders&group=billing")
-	set("delivery_max_attempts", "9", "set on the group")
+	const isSetOnGroup = `[...document.querySelectorAll(".settings .badge")].some((b) => b.textContent === "set on the group")`
+	set("delivery_max_attempts", "9", "have taken effect")
+	p.wait(isSetOnGroup)
 	settings := must(n.admin.Group(t.Context(), "billing")).Settings
 	for _, want := range []api.Setting{{Name: "delivery_lease_ms", Value: 120000, Source: "topic"}, {Name: "delivery_max_attempts", Value: 9, Source: "group"}} {
 		if !slices.Contains(settings, want) {
@@ -154,7 +156,7 @@ func TestChanges(t *testing.T) {
 		}
 	}
 	set("delivery_max_attempts", "", "have taken effect")
-	p.wait(`!document.body.innerText.includes("set on the group")`)
+	p.wait("!" + isSetOnGroup)
 }
 
 // Goal: the page of a log shows each group's lag, and what a group has lost.
