@@ -39,7 +39,7 @@ func TestKeysHaveEffects(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	names = append(names, "../../cmd/mortarmqd/daemon.go", "../../cmd/mortarmqd/descriptors.go")
+	names = append(names, "../cmd/mortarmqd/daemon.go", "../cmd/mortarmqd/descriptors.go")
 	var code strings.Builder
 	for _, name := range names {
 		if strings.HasSuffix(name, "_test.go") {
