@@ -14,7 +14,7 @@ test: ## the quick tests, and a sample of the long ones
 	go test ./...
 
 short: ## the tests that take seconds, and style
-	go test -short . ./sim/planted/... ./wire/... ./node/... ./client/... ./checker ./cmd/sim
+	go test -short . ./sim/planted/... ./wire/... ./node/... ./server ./client/... ./checker ./cmd/sim
 
 race: ## the tests of what has goroutines, under the race detector
 	go test -race -short ./disk/... ./net/... ./client/... ./broker/... ./node/driver/... ./node/admin/... ./cmd/mortarmq/...
